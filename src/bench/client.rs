@@ -62,7 +62,7 @@ impl Turns {
     }
 
     /// The next `count` numbers, or those that are left.
-    pub fn take_up_to(&self, count: u32) -> Option<Range<u32>> {
+    pub(crate) fn take_up_to(&self, count: u32) -> Option<Range<u32>> {
         let turn = self.next.get();
         if turn >= self.end || self.interrupt.happened() {
             return None;

@@ -271,7 +271,7 @@ impl Figures {
 
     /// Adds the probes, and the ratios to them.
     #[must_use]
-    pub fn with_probes(mut self, before: Probe, after: Option<Probe>) -> Self {
+    pub(crate) fn with_probes(mut self, before: Probe, after: Option<Probe>) -> Self {
         let last = after.unwrap_or(before);
         let mean = Probe {
             fdatasyncs_per_s: f64::midpoint(before.fdatasyncs_per_s, last.fdatasyncs_per_s),

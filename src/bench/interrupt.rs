@@ -12,7 +12,7 @@ pub struct Interrupt(watch::Receiver<bool>);
 
 impl Interrupt {
     /// Listens for Ctrl-C. Must be called in a `LocalSet`.
-    pub fn on_ctrl_c() -> Self {
+    pub(crate) fn on_ctrl_c() -> Self {
         let (sender, receiver) = watch::channel(false);
         tokio::task::spawn_local(async move {
             if tokio::signal::ctrl_c().await.is_ok() {

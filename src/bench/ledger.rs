@@ -170,7 +170,7 @@ impl TaskLedger {
     }
 
     /// Number of tasks with a callback.
-    pub fn tasks_called(&self) -> u64 {
+    pub(crate) fn tasks_called(&self) -> u64 {
         u64::from(self.called.load(Ordering::Acquire))
     }
 

@@ -40,7 +40,7 @@ pub async fn accept<F: Future<Output = ()> + Send + 'static>(listener: TcpListen
 }
 
 /// The same with another limit of open connections.
-pub async fn accept_up_to<F: Future<Output = ()> + Send + 'static>(
+pub(crate) async fn accept_up_to<F: Future<Output = ()> + Send + 'static>(
     connections: usize,
     listener: TcpListener,
     serve: impl Fn(TcpStream) -> F,

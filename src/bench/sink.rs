@@ -64,7 +64,7 @@ impl Sink {
     }
 
     /// The URL of callbacks, up to the task's number.
-    pub fn callback_base(&self) -> String {
+    pub(crate) fn callback_base(&self) -> String {
         format!("http://{}/cb/", self.address)
     }
 }

@@ -11,7 +11,7 @@ pub use xcron_types::text::thousands;
 /// Largest time in a histogram: one hour, in microseconds. Larger ones count as this.
 const HISTOGRAM_US_MAX: u64 = 3_600_000_000;
 
-pub fn new_histogram() -> Histogram<u64> {
+pub(crate) fn new_histogram() -> Histogram<u64> {
     Histogram::new_with_bounds(1, HISTOGRAM_US_MAX, 3).expect("the bounds are valid constants")
 }
 

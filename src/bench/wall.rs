@@ -10,7 +10,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
     clippy::disallowed_methods,
     reason = "the bench measures from outside, finer than Clock's milliseconds"
 )]
-pub fn wall_us() -> u64 {
+pub(crate) fn wall_us() -> u64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     u64::try_from(since_epoch.as_micros()).unwrap_or(u64::MAX)
 }

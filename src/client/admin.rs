@@ -199,7 +199,7 @@ impl Client {
         request.body(replicas).repeat(Repeat::Always)
     }
 
-    /// Lets tasks run again after a restore or recovery with `--hold-firing`.
+    /// Lets tasks run again after a restore or recovery with `--hold-runs`.
     pub fn resume_firing(&self) -> Request<FiringResumed> {
         self.request(Method::POST, "/v1/cluster/resume-firing")
             .repeat(Repeat::Always)
@@ -268,7 +268,7 @@ impl Client {
             .repeat(Repeat::Always)
     }
 
-    /// For a cluster whose runs are on hold, as after a restore with `--hold-firing`: lists one page of the overdue
+    /// For a cluster whose runs are on hold, as after a restore with `--hold-runs`: lists one page of the overdue
     /// runs that would start at once if the hold ended now.
     pub fn list_overdue(&self, from: &OverdueQuery) -> Request<OverduePage> {
         self.request(Method::GET, "/v1/cluster/overdue").query(from)

@@ -66,8 +66,7 @@ impl Claim {
     }
 
     /// Returns the fencing token, a number that increases with each claim of the task. Your database can use it to
-    /// reject writes from earlier executions. `None` in a test call, or if the cluster has not been upgraded to support
-    /// claims.
+    /// reject writes from earlier executions. `None` in a test call.
     pub fn fence(&self) -> Option<u64> {
         self.fence
     }

@@ -64,7 +64,7 @@ pub fn is_test_call(headers: &HeaderMap) -> Result<bool, Error> {
         .get(webhook::ID)
         .is_some_and(|id| id.as_bytes().starts_with(prefix));
     if !has_test_id && headers.get(webhook::TEST).is_some_and(|value| value == "true") {
-        let reason = "nothing was run: xcron-test is set, but the webhook-id is not that of a test call; the node may need an upgrade";
+        let reason = "nothing was run: xcron-test is set, but the webhook-id is not that of a test call";
         return Err(Error::Invalid(reason.to_owned()));
     }
     Ok(has_test_id)

@@ -94,7 +94,7 @@ const HEARTBEAT_IGNORED: Duration = Duration::from_secs(3);
 /// How long a dead member is remembered. Each start of a node adds one name, which chitchat lists for half of this time,
 /// although `retired.rs` keeps it off the network. chitchat can list about 1,100 names,
 /// so a node that crashes every second must be forgotten early enough.
-pub const DEAD_GRACE: Duration = Duration::from_mins(10);
+pub(crate) const DEAD_GRACE: Duration = Duration::from_mins(10);
 
 /// The parts that gossip needs.
 #[derive(Debug)]

@@ -160,7 +160,6 @@ impl<'a> Op<'a> {
             Self::Claim(claim) => Some(claim.of.key),
             Self::Settle(settle) | Self::Attempted(settle, _) => Some(settle.of.key),
             Self::Job(op) => op.ends_fires_of(),
-            Self::Alert(op) => op.ends_fires_of(),
             Self::Runs(op) => op.ends_fires_of(),
             Self::Tracking(op) => op.ends_fires_of(),
             Self::Lifecycle(op) => op.ends_fires_of(),
@@ -182,6 +181,7 @@ impl<'a> Op<'a> {
             | Self::Redrive(_)
             | Self::Trim { .. }
             | Self::Calendar(_)
+            | Self::Alert(_)
             | Self::Turn(_)
             | Self::Edit(_) => None,
         }

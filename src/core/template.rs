@@ -329,7 +329,7 @@ impl PlaceholderError {
 }
 
 /// Refuses a placeholder in the host, before the URL is checked as a whole.
-pub fn check_host(url: &str) -> Result<(), Invalid> {
+pub(crate) fn check_host(url: &str) -> Result<(), Invalid> {
     if split_origin(url).0.contains("{{") {
         return Err(Invalid::new(
             Fault::BadTemplate,

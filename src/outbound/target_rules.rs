@@ -64,7 +64,7 @@ impl TargetRules {
     }
 
     /// Whether callbacks may go to this port.
-    pub fn permits_port(&self, port: u16) -> bool {
+    pub(crate) fn permits_port(&self, port: u16) -> bool {
         !self.deny.0.contains(&Pattern::Port(port))
     }
 }

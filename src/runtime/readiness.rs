@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 /// A serving node stays ready for this time although a group has no leader: a short election is no reason to send it no requests.
-pub const UNLED_GRACE: Duration = Duration::from_secs(5);
+pub(crate) const UNLED_GRACE: Duration = Duration::from_secs(5);
 
 /// Whether the node can take requests.
 #[derive(Clone, Debug, PartialEq, Eq)]

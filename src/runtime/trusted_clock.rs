@@ -298,7 +298,7 @@ impl TrustedClock {
     }
 
     /// The highest wall time that was trusted.
-    pub fn highest_ms(&self) -> u64 {
+    pub(crate) fn highest_ms(&self) -> u64 {
         let (wall_ms, _, state) = self.read();
         if state.distrust.is_some() {
             return state.highest_ms;

@@ -40,14 +40,6 @@ const WEEKDAYS: [&str; 7] = [
 ];
 
 impl Cron {
-    /// The schedule in one sentence.
-    pub fn describe_in(&self, language: Language) -> String {
-        match language {
-            Language::English => self.describe(),
-            Language::Chinese => self.phrase(language) + "。",
-        }
-    }
-
     /// The schedule in one English sentence, such as `Daily at 02:30 (UTC).`
     pub fn describe(&self) -> String {
         let mut sentence = self.phrase(Language::English) + ".";

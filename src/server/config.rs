@@ -37,7 +37,7 @@ use xcron_types::task::Capture;
 pub use check::InvalidSetting;
 pub use cluster::{OptionalAddress, Seeds, parse_groups};
 pub use listen::{HostNames, NotAListen};
-pub use load::{Flags, LoadError, Loaded, Source, check_file, file_warnings, load_file};
+pub use load::{Flags, LoadError, Loaded, Source, check_file, load_file};
 pub use memory::memory_budget;
 pub use origins::{NotOrigins, PublicOrigins};
 pub use shared::NODE_ORIGINS;
@@ -314,7 +314,7 @@ pub enum LogFormat {
 
 impl Config {
     /// Whether callbacks may go to private addresses and to this machine.
-    pub fn allows_private_targets(&self) -> bool {
+    pub(crate) fn allows_private_targets(&self) -> bool {
         match self.fire.private_targets {
             PrivateTargets::Auto => !self.needs_token(),
             PrivateTargets::Allow => true,
@@ -329,12 +329,12 @@ impl Config {
     }
 
     /// Whether these are the settings of a first node, which founds a cluster by itself if it has no data.
-    pub fn may_found_by_itself(&self) -> bool {
+    pub(crate) fn may_found_by_itself(&self) -> bool {
         self.found == Found::Auto && self.join.0.is_empty() && self.secret_file.as_os_str().is_empty()
     }
 
     /// Whether the certificate is one of `xcron setup`, which keeps its authority beside it.
-    pub fn is_set_up(&self) -> bool {
+    pub(crate) fn is_set_up(&self) -> bool {
         self.scheme() == "https" && self.tls_cert_file.with_file_name(AUTHORITY_KEY_FILE).exists()
     }
 

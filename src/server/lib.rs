@@ -2,7 +2,7 @@
 //!
 //! `compat` has the three calls of `/xcron/`, `v1` has all others, and `http` what they share. The API checks a
 //! request, passes it to [`Tasks`], and renders the result. It leaves decisions about tasks to `core`, except which
-//! fields a `PUT` from an older client keeps (`v1/replacement.rs`).
+//! fields a `PUT` keeps although it omits them (`v1/replacement.rs`).
 //!
 //! In this crate, `#[inline]` marks code that rarely runs: startup, and the routes for administration. An inline, generic or `async`
 //! function is compiled by its caller, here the unoptimised command line, which shortens the build. Code that must be fast is reached

@@ -25,7 +25,6 @@ pub mod snapshot;
 pub mod spool;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
-mod unbounded;
 mod verify;
 
 pub use backup::BackupView;

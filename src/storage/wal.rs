@@ -129,7 +129,7 @@ use xcron_runtime::clock::Clock;
 pub struct Options {
     /// Identity of the log if this call creates it. An existing log keeps its own. Must be random.
     pub new_log_id: u64,
-    /// Size of new segments, in bytes: 16 KiB to 1 GiB. Limits the size of an entry, see [`Wal::entry_bytes_max`].
+    /// Size of new segments, in bytes: 16 KiB to 1 GiB. Limits the size of an entry, see `entry_bytes_max`.
     pub segment_bytes: u64,
     /// Number of recent entries kept in memory for each group.
     pub cache_entries_per_group: usize,
@@ -220,13 +220,7 @@ pub fn open(
     let sizes = (options.segment_bytes, options.batch_bytes_max);
     let stream = LogStream::new((files, clock), (metrics, synced), segments, sizes, resume)?;
     let handles = Arc::new(Handles(Arc::clone(&shared)));
-    Ok((
-        Wal {
-            handles,
-            entry_bytes_max: limits.entry_bytes,
-        },
-        Writer::new(shared, stream, options),
-    ))
+    Ok((Wal { handles }, Writer::new(shared, stream, options)))
 }
 
 fn check(options: &Options) -> Result<(), OpenError> {
@@ -280,7 +274,6 @@ impl Drop for Handles {
 #[derive(Clone)]
 pub struct Wal {
     handles: Arc<Handles>,
-    entry_bytes_max: usize,
 }
 
 impl Debug for Wal {
@@ -396,10 +389,5 @@ impl Wal {
     /// Identity of the log. It never changes.
     pub fn log_id(&self) -> u64 {
         self.shared().log_id
-    }
-
-    /// Largest entry that an append accepts, in bytes.
-    pub fn entry_bytes_max(&self) -> usize {
-        self.entry_bytes_max
     }
 }

@@ -87,7 +87,7 @@ impl WorkerConfig {
 
     /// Fails if the worker lacks a variable that it should pass on. This is not a parsing error, because `--check` may
     /// run where the variables are not set, such as in the build of an image.
-    pub fn check_variables(&self) -> anyhow::Result<()> {
+    pub(crate) fn check_variables(&self) -> anyhow::Result<()> {
         if self.unset_variables.is_empty() {
             return Ok(());
         }
@@ -101,7 +101,7 @@ impl WorkerConfig {
 
     /// Fails if the setting `user` names another user than the worker runs as. Commands that were written for one user
     /// must not run with the rights of another.
-    pub fn check_user(&self) -> anyhow::Result<()> {
+    pub(crate) fn check_user(&self) -> anyhow::Result<()> {
         let Some(wanted) = &self.user else { return Ok(()) };
 
         match user_id(wanted)? {

@@ -202,7 +202,7 @@ pub(crate) async fn recover(lock: &Path) -> ReportRequest {
 }
 
 pub(crate) fn failure(message: String) -> ReportRequest {
-    let mut report = ReportRequest::from(ReportRequest::new(ReportStatus::Failed));
+    let mut report = ReportRequest::new(ReportStatus::Failed);
     report.message = Some(message);
     report
 }
@@ -224,7 +224,7 @@ fn final_report(exit: Exit, stop_reason: &str) -> ReportRequest {
         ReportStatus::Failed
     };
 
-    let mut report = ReportRequest::from(ReportRequest::new(status));
+    let mut report = ReportRequest::new(status);
     report.message = Some(describe_exit(&exit, stop_reason));
     report.output = non_empty(exit.output);
     if is_in_doubt { in_doubt(report) } else { report }

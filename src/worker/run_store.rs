@@ -407,7 +407,7 @@ mod tests {
             at_ms: 0,
             has_succeeded,
         };
-        run_store.end("a", ending, ReportRequest::new(ReportStatus::Failed).into());
+        run_store.end("a", ending, ReportRequest::new(ReportStatus::Failed));
     }
 
     #[test]

@@ -248,7 +248,7 @@ impl Run {
     /// deletes the run's record otherwise.
     async fn claim(&self) -> ClaimResult {
         // A claim is an ordinary report that the run is running.
-        let mut claim = ReportRequest::from(ReportRequest::new(ReportStatus::Running));
+        let mut claim = ReportRequest::new(ReportStatus::Running);
         claim.message = Some("started".to_owned());
 
         let mut backoff = Backoff::new();
@@ -449,7 +449,7 @@ impl Run {
             // If xcron sends this run again, the record gains a report URL. xcron expects a heartbeat there at once.
             if schedule.is_due(clock.monotonic()) || record.report_urls() != previous_urls {
                 let sent_at = clock.monotonic();
-                let results = self.send_to_all_urls(&record, heartbeat.clone().into()).await;
+                let results = self.send_to_all_urls(&record, heartbeat.clone()).await;
                 // Ignore a cancellation if xcron has sent the run again meanwhile, because it wants the run after all.
                 if is_cancelled(&results) && !self.was_sent_again_since(&record) {
                     cancelled.notify_one();

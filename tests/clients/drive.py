@@ -55,8 +55,6 @@ assert [task.id for task in list_tasks.sync(client=client, label=["sdk=py"]).tas
 
 request = models.BulkRequest(action=models.BulkAction.PAUSE, dry_run=True, filter_=models.Filter(id_prefix="p"))
 assert bulk.sync(client=client, body=request).count == 1
-# The same, by its name in release 0.1.0.
-assert bulk.sync(client=client, body=models.Bulk.from_dict(request.to_dict())).count == 1
 
 run_task.sync("py", client=client)
 receiver.handle_request()

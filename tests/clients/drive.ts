@@ -36,8 +36,7 @@ const preview = await client.POST("/v1/tasks:bulk", { body: { action: "pause", d
 assert.equal(preview.response.status, 200);
 
 const batch = await client.POST("/v1/tasks:batch", { body: [{ delete: "never" }] });
-// By its name in release 0.1.0.
-const results: Schemas["BatchResults"] | undefined = batch.data;
+const results: Schemas["BatchResponse"] | undefined = batch.data;
 assert.equal(results?.results.length, 1);
 
 const called = once(receiver, "request", { signal: AbortSignal.timeout(120_000) });

@@ -120,6 +120,11 @@ const MAY_NAME_RELEASES: &[&str] = &[
     "src/storage/store/fjall_kv/open.rs",
     "src/storage/store/fjall_kv/tests.rs",
     "src/server/config/load.rs",
+    // Each has a label that processes of the previous release read.
+    "src/sdk/go/timer_tasks.go",
+    "src/sdk/java/core/src/main/java/xcron/TimerTasks.java",
+    "src/sdk/python/src/xcron/_timer_tasks.py",
+    "src/sdk/typescript/src/timer-setup.ts",
 ];
 
 /// What names a release, besides a version such as `0.3.0`.

@@ -428,7 +428,7 @@ fn is_update_with_same_body(task: &TaskSpec, verdict: &Verdict) -> bool {
 }
 
 fn changes_in(diff: TaskDiff) -> Vec<FieldChange> {
-    diff.changes.into_iter().map(Into::into).collect()
+    diff.changes.into_iter().collect()
 }
 
 /// Returns a note that `paused` in the file is ignored for an existing task, with the command to run instead. `None` if

@@ -54,7 +54,7 @@ impl Demo {
     }
 
     /// Continues on the real clock after [`Self::record_past`]. `apis` has the nodes' URLs.
-    pub async fn start_after_past(self, apis: &[String]) -> anyhow::Result<()> {
+    pub(crate) async fn start_after_past(self, apis: &[String]) -> anyhow::Result<()> {
         let client = Client::builder().endpoints(apis).build()?;
 
         // A node forgets a target's health when it restarts. These retries fail too, and so mark the warehouse again.
@@ -66,7 +66,7 @@ impl Demo {
     }
 
     /// Adds the sample tasks to a cluster that is already running, and whose clock therefore cannot be set back.
-    pub async fn start_without_past(self, apis: &[String]) -> anyhow::Result<()> {
+    pub(crate) async fn start_without_past(self, apis: &[String]) -> anyhow::Result<()> {
         let client = Client::builder().endpoints(apis).build()?;
         let ledger = &self.services.ledger;
         tasks::create_clearing(&client, ledger, self.started.year()).await?;

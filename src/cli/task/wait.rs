@@ -83,7 +83,7 @@ impl FollowedRun<'_> {
         let is_queued = task
             .queued
             .iter()
-            .any(|queued| queued.due_at == self.started.due_at && queued.trigger == self.trigger.into());
+            .any(|queued| queued.due_at == self.started.due_at && queued.trigger == self.trigger);
         is_claimed || is_queued
     }
 
@@ -97,7 +97,7 @@ impl FollowedRun<'_> {
 
         task.outcomes
             .iter()
-            .any(|run| self.matches(run.trigger.into(), run.fire_id.as_ref()))
+            .any(|run| self.matches(run.trigger, run.fire_id.as_ref()))
     }
 }
 

@@ -215,7 +215,7 @@ impl Diagnosis {
     ///
     /// A peer may not have noticed its own fault yet, so the health that it gossips is not enough. This checks its
     /// measurements too. A peer that has not responded recently fails any check of its measurements.
-    pub fn may_hand_over_to(&self, peer: NodeId, peer_measurements: &PeerReading) -> bool {
+    pub(crate) fn may_hand_over_to(&self, peer: NodeId, peer_measurements: &PeerReading) -> bool {
         let own_measurements = &self.vitals;
         match self.health {
             // This node has no current fault, so it hands nothing over.

@@ -220,7 +220,7 @@ pub(super) fn does_without(status: &ClusterStatus, node: NodeId) -> bool {
 }
 
 /// A node id as text.
-pub fn node_text(node: NodeId) -> String {
+pub(crate) fn node_text(node: NodeId) -> String {
     NodeHex(node).to_string()
 }
 

@@ -43,7 +43,7 @@ pub(super) struct Vitals {
 
 impl Vitals {
     /// The latency to assume before giving this node work. It rises as soon as a fault begins, and falls slowly.
-    pub fn disk_worst_ms(&self) -> u64 {
+    pub(crate) fn disk_worst_ms(&self) -> u64 {
         self.disk_typical_ms.max(self.disk_latest_ms)
     }
 }
@@ -102,7 +102,7 @@ impl VitalsHistory {
     }
 
     /// Whether the disk has been measured at all since the node started.
-    pub fn has_measured_disk(&self) -> bool {
+    pub(crate) fn has_measured_disk(&self) -> bool {
         !self.disk_probes_ms.is_empty() || !self.pending_probe_age.is_zero()
     }
 

@@ -74,7 +74,7 @@ pub(super) enum Verdict {
 }
 
 impl Verdict {
-    pub fn to_current_format(self) -> task::Verdict {
+    pub(crate) fn to_current_format(self) -> task::Verdict {
         match self {
             Self::Delivered => task::Verdict::Delivered,
             Self::Failed => task::Verdict::Failed,

@@ -87,7 +87,7 @@ impl OldState {
     }
 
     /// Returns the record of the last removal of the group's replica from this node, or `None` if there was none.
-    pub fn last_removal(&self, group: GroupId) -> Result<Option<Removal>, MigrationError> {
+    pub(crate) fn last_removal(&self, group: GroupId) -> Result<Option<Removal>, MigrationError> {
         let Some(row) = self.fact(Fact::Departed, group)? else {
             return Ok(None);
         };
@@ -110,7 +110,7 @@ impl OldState {
 
     /// Calls `visit` with the definition and state of each task of the group. Afterwards, fails unless the hashes of
     /// the task states add up to `expected_digest`.
-    pub fn visit_and_verify_tasks(
+    pub(crate) fn visit_and_verify_tasks(
         &self,
         groups: GroupCount,
         group: GroupId,

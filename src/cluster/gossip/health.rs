@@ -62,7 +62,7 @@ impl Health {
     }
 
     /// Whether the node is healthy enough to receive the leaderships that the placement plan assigns to it.
-    pub fn takes_leaderships(self) -> bool {
+    pub(crate) fn takes_leaderships(self) -> bool {
         self <= Self::Busy
     }
 
@@ -77,7 +77,7 @@ impl Health {
     }
 
     /// Whether a node in this state hands its leaderships to a voter in the state `other`.
-    pub fn yields_to(self, other: Self) -> bool {
+    pub(crate) fn yields_to(self, other: Self) -> bool {
         match self {
             Self::Healthy | Self::Busy | Self::Returning | Self::Recovering => false,
             // Hand over only to a fully healthy node. Raft followers write as much as their leader, so a `Busy` node

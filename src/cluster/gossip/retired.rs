@@ -52,7 +52,7 @@ impl Retired {
     /// Returns `None` if the message should be sent unchanged.
     ///
     /// A message consists of a header, a count, that many entries for known nodes, and a payload.
-    pub fn remove_from(&self, message: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn remove_from(&self, message: &[u8]) -> Option<Vec<u8>> {
         let (header, entry_count, mut unread) = self.split_at_node_list(message)?;
 
         let mut kept_entries = Vec::new();
@@ -75,7 +75,7 @@ impl Retired {
     ///
     /// The sender's own entries come later and override the added ones, so an incarnation that was only partitioned can
     /// come back.
-    pub fn add_to(&self, message: &[u8]) -> Option<Vec<u8>> {
+    pub(crate) fn add_to(&self, message: &[u8]) -> Option<Vec<u8>> {
         let (header, count, rest) = self.split_at_node_list(message)?;
         let count = u16::try_from(usize::from(count) + self.process_ids.len()).ok()?;
         let mut entries = Vec::new();

@@ -68,7 +68,7 @@ impl Peers {
     }
 
     /// The peers' clock offsets, from recent measurements that are not older than the monotonic time `since`.
-    pub fn offsets_since(&self, since: Duration) -> BTreeMap<NodeId, Offset> {
+    pub(crate) fn offsets_since(&self, since: Duration) -> BTreeMap<NodeId, Offset> {
         let now = self.0.link_parts.parts.local.clock.monotonic();
         let links = self.0.links.lock();
         let offsets = links.iter().map(|(node, link)| (*node, link.offset(since, now)));

@@ -110,7 +110,7 @@ impl Phase {
     }
 
     /// Returns how many bytes of log entries a follower of `group` may leave unapplied now. 0 means that nothing is deferred.
-    pub fn deferred_bytes_max(self, group: GroupId, count: GroupCount) -> usize {
+    pub(crate) fn deferred_bytes_max(self, group: GroupId, count: GroupCount) -> usize {
         let wave = group.0 % WAVES;
         let defers = self.is_burst() || matches!(self, Self::Recovery { age, .. } if age < u32::from(wave));
         // The directory (the Raft group with the cluster settings) never defers, because changes to API tokens, or an

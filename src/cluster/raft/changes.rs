@@ -11,7 +11,7 @@ use xcron_types::id::{NodeId, nodes_text};
 
 impl Group {
     /// Adds a node as a learner: it gets a replica and does not vote.
-    pub async fn add_learner(&self, node: NodeId) -> Result<(), ChangeError> {
+    pub(crate) async fn add_learner(&self, node: NodeId) -> Result<(), ChangeError> {
         let add = |members: &mut Configuration| {
             members
                 .learners
@@ -22,7 +22,7 @@ impl Group {
     }
 
     /// Removes learners from the group.
-    pub async fn remove_learners(&self, nodes: BTreeSet<NodeId>) -> Result<(), ChangeError> {
+    pub(crate) async fn remove_learners(&self, nodes: BTreeSet<NodeId>) -> Result<(), ChangeError> {
         let remove = |members: &mut Configuration| {
             if !members.voters.is_disjoint(&nodes) {
                 return Err(ChangeError(format!(
@@ -62,7 +62,7 @@ impl Group {
     }
 
     /// Ends a joint consensus, also one that another leader has begun. Its safety is not checked again.
-    pub async fn finish_change(&self) -> Result<(), ChangeError> {
+    pub(crate) async fn finish_change(&self) -> Result<(), ChangeError> {
         let leave_joint = |members: &mut Configuration| {
             members.outgoing.clear();
             Ok(())

@@ -192,7 +192,7 @@ async fn check_next_chunk(shared: &Shared, mut reader: Chunks) -> CheckStep {
 impl Group {
     /// Returns whether verification has found this replica intact, damaged, or disputed (possibly damaged, and not
     /// repairable automatically).
-    pub fn integrity(&self) -> Integrity {
+    pub(crate) fn integrity(&self) -> Integrity {
         self.with(|replica| replica.integrity().clone())
     }
 

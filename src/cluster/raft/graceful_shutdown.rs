@@ -26,22 +26,22 @@ use xcron_types::id::NodeId;
 
 impl Groups {
     /// Records that the node's `run` will stop soon. From now on nothing starts that needs its vote.
-    pub fn begin_departure(&self, node: NodeId, run: u64) {
+    pub(crate) fn begin_departure(&self, node: NodeId, run: u64) {
         self.0.shared.departing.begin(node, run);
     }
 
     /// Records that this run of the node has stopped.
-    pub fn end_departure(&self, node: NodeId, run: u64) {
+    pub(crate) fn end_departure(&self, node: NodeId, run: u64) {
         self.0.shared.departing.end(node, run);
     }
 
     /// Whether the node will stop soon.
-    pub fn is_departing(&self, node: NodeId) -> bool {
+    pub(crate) fn is_departing(&self, node: NodeId) -> bool {
         self.0.shared.departing.nodes().contains_key(&node)
     }
 
     /// Waits for the fires whose outcomes need a node that will stop soon. Waits at most for `longest`.
-    pub async fn settle_fires(&self, longest: Duration) {
+    pub(crate) async fn settle_fires(&self, longest: Duration) {
         let stranded = self
             .iter()
             .filter(|group| group.leads().is_some() && !group.has_lasting_quorum());

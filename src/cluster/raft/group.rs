@@ -137,7 +137,7 @@ impl Group {
     }
 
     /// About `bytes_max` of the applied entries that follow `after`. If the log lacks them, the slice is empty and at its end.
-    pub async fn log_after(&self, after: u64, bytes_max: usize) -> Result<LogSlice, StartError> {
+    pub(crate) async fn log_after(&self, after: u64, bytes_max: usize) -> Result<LogSlice, StartError> {
         let (machine, purged) = (self.machine().clone(), self.with(|replica| replica.log().purged.index));
         let after = if after < purged { u64::MAX } else { after };
         self.parts()
@@ -208,7 +208,7 @@ impl Group {
 
     /// Completes once everything acknowledged before this call is visible in [`Self::store`], and everything else that was proposed
     /// here has been decided.
-    pub async fn read_barrier(&self) -> Result<(), ProposeError> {
+    pub(crate) async fn read_barrier(&self) -> Result<(), ProposeError> {
         self.settled().await?;
         self.authority().map(drop).ok_or(ProposeError::NotLeader)
     }

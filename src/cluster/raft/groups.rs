@@ -174,7 +174,7 @@ impl Groups {
     }
 
     /// Completes when a leadership of this node has begun or ended since the last call. Only one task may wait here.
-    pub async fn led_changed(&self) {
+    pub(crate) async fn led_changed(&self) {
         self.0.shared.led_changed.notified().await;
     }
 

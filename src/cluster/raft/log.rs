@@ -118,16 +118,16 @@ impl Log {
     }
 
     /// The members after the last change, which may not be committed yet.
-    pub fn newest_members(&self) -> &Configuration {
+    pub(crate) fn newest_members(&self) -> &Configuration {
         self.changes.back().map_or(&self.members, |(_, members)| members)
     }
 
-    pub fn has_open_change(&self) -> bool {
+    pub(crate) fn has_open_change(&self) -> bool {
         !self.changes.is_empty()
     }
 
     /// Makes the next change up to the index `commit` the current members. Returns the members before it.
-    pub fn commit_change(&mut self, commit: u64) -> Option<Configuration> {
+    pub(crate) fn commit_change(&mut self, commit: u64) -> Option<Configuration> {
         let (_, members) = self.changes.pop_front_if(|(index, _)| *index <= commit)?;
         Some(std::mem::replace(&mut self.members, members))
     }
@@ -154,7 +154,7 @@ impl Log {
     }
 
     /// Saves the index of a committed entry that was appended. It causes no sync.
-    pub fn save_commit(&mut self, commit: u64) {
+    pub(crate) fn save_commit(&mut self, commit: u64) {
         if commit > self.commit {
             self.commit = commit;
             self.wal.save_committed(self.group.0, records::encode(&commit));

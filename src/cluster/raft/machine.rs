@@ -137,12 +137,12 @@ impl Machine {
         self.waiting.lock().insert(id, proposals);
     }
 
-    pub fn has_proposals(&self) -> bool {
+    pub(crate) fn has_proposals(&self) -> bool {
         !self.waiting.lock().is_empty()
     }
 
     /// Tells all who wait that their outcome is unknown.
-    pub fn abandon_proposals(&self) {
+    pub(crate) fn abandon_proposals(&self) {
         self.waiting.lock().clear();
     }
 
@@ -231,14 +231,14 @@ impl Machine {
     }
 
     /// The same at the first blank entry after the index `after`. It replaces an earlier request.
-    pub fn view_at_blank(&self, after: u64) -> oneshot::Receiver<(Snapshot, LogId)> {
+    pub(crate) fn view_at_blank(&self, after: u64) -> oneshot::Receiver<(Snapshot, LogId)> {
         let (sender, view) = oneshot::channel();
         *self.wanted_view.lock() = Some((after, sender));
         view
     }
 
     /// Whether a verification is waiting for the view that it requested with [`Self::view_at_blank`].
-    pub fn owes_view(&self) -> bool {
+    pub(crate) fn owes_view(&self) -> bool {
         (self.wanted_view.lock().as_ref()).is_some_and(|(_, sender)| !sender.is_closed())
     }
 
@@ -254,7 +254,7 @@ impl Machine {
     }
 
     /// Blocks.
-    pub fn log_after(&self, after: u64, bytes_max: usize) -> Result<LogSlice, StartError> {
+    pub(crate) fn log_after(&self, after: u64, bytes_max: usize) -> Result<LogSlice, StartError> {
         let (group, Current { position, state, .. }) = (self.store.group(), self.current.borrow().clone());
         let applied = position.applied.index;
         let mut slice = LogSlice {

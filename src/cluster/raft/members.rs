@@ -54,13 +54,13 @@ impl Members {
 
     /// Whether a change of voters is unfinished: during it, the group needs more of its voters than before or after it.
     /// An even number of voters is also such a state, because a single voter is replaced by way of two.
-    pub fn is_half_way(&self) -> bool {
+    pub(crate) fn is_half_way(&self) -> bool {
         self.changing_to.is_some() || self.voters().len().is_multiple_of(2)
     }
 
     /// Whether `node` is the only voter although two other replicas could vote too. If it failed now, the group would
     /// have no leader. One other replica is not enough, because a group of two voters does not survive the loss of one.
-    pub fn hangs_on(&self, node: NodeId) -> bool {
+    pub(crate) fn hangs_on(&self, node: NodeId) -> bool {
         let could_vote = |(other, member): &(&NodeId, &MemberState)| **other != node && member.is_caught_up();
         self.voters() == BTreeSet::from([node]) && self.members.iter().filter(could_vote).count() >= 2
     }

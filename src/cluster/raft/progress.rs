@@ -65,7 +65,7 @@ impl Groups {
 
     /// Makes each replica that is on this node now wait an extra `delay` before it starts an election. Voting for other
     /// nodes is unaffected.
-    pub fn delay_elections(&self, delay: Duration) {
+    pub(crate) fn delay_elections(&self, delay: Duration) {
         for group in self.iter() {
             group.with(|replica| replica.delay_elections(delay));
         }

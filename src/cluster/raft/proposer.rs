@@ -21,7 +21,7 @@ impl Group {
 
     /// Proposes valid operations of clients that fit into one log entry. All of them are refused if the queue has no
     /// room for them. The replies have the order of the operations.
-    pub async fn propose_all(&self, ops: EncodedOps) -> Result<Vec<Reply>, ProposeError> {
+    pub(crate) async fn propose_all(&self, ops: EncodedOps) -> Result<Vec<Reply>, ProposeError> {
         self.propose_barred(ops, Vec::new()).await
     }
 
@@ -31,7 +31,7 @@ impl Group {
     }
 
     /// Like [`Self::propose_all`], and holds the fences for as long as the operations may still be applied under this leadership.
-    pub async fn propose_barred(
+    pub(crate) async fn propose_barred(
         &self,
         ops: EncodedOps,
         fences: Vec<DeleteBarrier>,

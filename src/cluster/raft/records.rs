@@ -57,12 +57,12 @@ impl Configuration {
     }
 
     /// Whether the nodes for which `counts` holds can decide.
-    pub fn is_quorum(&self, counts: impl Fn(NodeId) -> bool) -> bool {
+    pub(crate) fn is_quorum(&self, counts: impl Fn(NodeId) -> bool) -> bool {
         let is_majority = |set: &BTreeSet<NodeId>| 2 * set.iter().filter(|node| counts(**node)).count() > set.len();
         is_majority(&self.voters) && (!self.is_joint() || is_majority(&self.outgoing))
     }
 
-    pub fn is_only_voter(&self, node: NodeId) -> bool {
+    pub(crate) fn is_only_voter(&self, node: NodeId) -> bool {
         self.is_quorum(|voter| voter == node)
     }
 }

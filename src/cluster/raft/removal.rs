@@ -19,7 +19,7 @@ const INSTALL_POLL_INTERVAL: Duration = Duration::from_millis(50);
 impl Groups {
     /// Removes this node's replica of the group, if `leader` confirms that this node is no longer a member. Returns
     /// `false` if the leader does not confirm it.
-    pub async fn remove_replica(&self, id: GroupId, leader: NodeId) -> Result<bool, StartError> {
+    pub(crate) async fn remove_replica(&self, id: GroupId, leader: NodeId) -> Result<bool, StartError> {
         let Some(group) = self.get(id) else { return Ok(false) };
         if !self.is_removal_confirmed(id, leader).await {
             return Ok(false);

@@ -187,7 +187,7 @@ impl Replica {
     }
 
     /// The leader of the group, if it has contacted this process recently.
-    pub fn known_leader(&self) -> Option<NodeId> {
+    pub(crate) fn known_leader(&self) -> Option<NodeId> {
         let is_recent = self.leader.is_some() || self.now() < self.timer.heard + 2 * LEASE;
         Some(self.raft.leader_id).filter(|leader| *leader != 0 && is_recent)
     }

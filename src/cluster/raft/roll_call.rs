@@ -16,7 +16,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 impl Group {
     /// Succeeds when every member that seems alive and caught up has answered a request that was sent after this call.
-    pub async fn probe_members(&self, standing: &Standing) -> Result<(), ChangeError> {
+    pub(crate) async fn probe_members(&self, standing: &Standing) -> Result<(), ChangeError> {
         let began = self.parts().clock.monotonic();
         let mut silent = self.members().ready(&standing.alive, self.parts().node);
         self.with(Replica::beat_soon);

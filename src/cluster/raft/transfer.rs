@@ -65,13 +65,13 @@ impl Group {
     }
 
     /// Completes when all fires have ended that were running at this call. The group continues to fire.
-    pub async fn fires_settled(&self) {
+    pub(crate) async fn fires_settled(&self) {
         self.0.fires.settled().await;
     }
 
     /// This node is about to stop. It claims no further at-most-once fires of the group. Completes when the outcomes of those that
     /// it has claimed are recorded.
-    pub async fn last_claims(&self) {
+    pub(crate) async fn last_claims(&self) {
         self.0.claims.close();
         self.0.claims.none().await;
     }
@@ -82,7 +82,7 @@ impl Group {
     /// replica does not take over, this node ends its own term, because the request may still arrive.
     ///
     /// The future may be dropped at any point: the replica ends the transfer by itself.
-    pub async fn transfer_leadership(
+    pub(crate) async fn transfer_leadership(
         &self,
         to: NodeId,
         drain_timeout: Duration,

@@ -21,7 +21,7 @@ const REPAIR_INTERVAL: Duration = Duration::from_secs(1);
 impl Groups {
     /// Starts or polls the verification with the id `run`, which checks each group that this node leads once. Returns
     /// the results so far, and the number of groups still pending.
-    pub fn verify_on_demand(&self, run: u64) -> (Vec<Verified>, usize) {
+    pub(crate) fn verify_on_demand(&self, run: u64) -> (Vec<Verified>, usize) {
         self.0
             .shared
             .demand

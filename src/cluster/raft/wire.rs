@@ -78,7 +78,7 @@ impl Body {
     }
 
     /// Whether a leader sends it to make the receiver its follower.
-    pub fn is_from_leader(&self) -> bool {
+    pub(crate) fn is_from_leader(&self) -> bool {
         matches!(self, Self::Append { .. } | Self::Heartbeat { .. })
     }
 
@@ -143,7 +143,7 @@ pub fn decode_bundle(bytes: &[u8]) -> Result<Bundle, RecordError> {
 }
 
 /// The bytes of a request to a group.
-pub fn encode_request(group: GroupId, request: &RaftRequest) -> Bytes {
+pub(crate) fn encode_request(group: GroupId, request: &RaftRequest) -> Bytes {
     records::encode(&(group, request))
 }
 

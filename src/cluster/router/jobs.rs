@@ -145,7 +145,7 @@ pub(super) enum JobsReply {
         late: bool,
         fence: u64,
     },
-    /// Nothing was done, because the group does not support claims or in-doubt reports until every node is upgraded.
+    /// Nothing was done, because the group cannot record claims yet. Only a leader of the previous release replies so.
     ClaimsUnsupported,
     Raised,
 }

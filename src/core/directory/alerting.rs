@@ -144,7 +144,7 @@ impl Directory {
 
     /// The calendar that results from storing `days` under `key`. If the days are unchanged, the calendar keeps its
     /// version.
-    pub fn calendar_after(&self, key: &str, days: &BusinessDays, at_ms: u64) -> Calendar {
+    pub(crate) fn calendar_after(&self, key: &str, days: &BusinessDays, at_ms: u64) -> Calendar {
         // Base the version on the time, not only on a counter. If the directory is lost, its counter restarts, but the
         // new version must still exceed those of the copies that the other Raft groups hold.
         let version = at_ms.max(self.calendar_version + 1);

@@ -299,11 +299,6 @@ impl Directory {
         Some(ClusterProblem::RunsOnHold { since })
     }
 
-    /// Like [`Self::hold_finding`], as English text.
-    pub fn hold_problem(&self) -> Option<String> {
-        self.hold_finding().map(|problem| problem.to_string())
-    }
-
     /// Lists the backup and restore problems to show in the cluster's status. `secrets` are the fingerprints of this
     /// node's cluster secret.
     pub fn backup_findings(&self, secrets: &[String], now_ms: u64) -> Vec<ClusterProblem> {
@@ -346,12 +341,6 @@ impl Directory {
 
         is_recent && is_other_secret(&restore.secrets, secrets)
     }
-
-    /// Like [`Self::backup_findings`], as English text.
-    pub fn backup_problems(&self, secrets: &[String], now_ms: u64) -> impl Iterator<Item = String> {
-        let problems = self.backup_findings(secrets, now_ms);
-        problems.into_iter().map(|problem| problem.to_string())
-    }
 }
 
 #[cfg(test)]
@@ -391,7 +380,7 @@ mod tests {
         }));
         let directory = Directory::default().edited(&edit).expect("there is room");
         assert_eq!(
-            [0, 1].map(|late| directory.backup_problems(&[], LAG_MS_MAX + late).count()),
+            [0, 1].map(|late| directory.backup_findings(&[], LAG_MS_MAX + late).len()),
             [0, 1]
         );
     }

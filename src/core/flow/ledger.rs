@@ -91,12 +91,8 @@ impl FlowLedger {
         self.recorded.get_or_insert((ago_us, now_us));
     }
 
-    /// Answers a node. `now_us` is by the same clock.
-    pub fn grant(&mut self, node: NodeId, ask: Ask, pace: Pace, now_us: u64) -> Grant {
-        self.grant_behind(0, node, ask, pace, now_us)
-    }
-
-    /// Like [`Self::grant`], but leaves the slots to nodes whose runs were due before `oldest_due_ms`.
+    /// Answers a node, and leaves the slots to nodes whose runs were due before `oldest_due_ms`. `now_us` is by the
+    /// same clock.
     pub fn grant_by_age(&mut self, node: NodeId, ask: Ask, oldest_due_ms: u64, pace: Pace, now_us: u64) -> Grant {
         let rank = self.seniority.take_rank(node, oldest_due_ms, now_us);
         let grant = self.grant_behind(self.seniority.wanted_ahead(rank), node, ask, pace, now_us);
@@ -212,7 +208,7 @@ mod tests {
                 if fate == 0 {
                     ledger = FlowLedger::new(now_us);
                 }
-                let grant = ledger.grant(node, Ask { wanted, ..ALL }, pace, now_us);
+                let grant = ledger.grant_behind(0, node, Ask { wanted, ..ALL }, pace, now_us);
                 all.extend(moments(grant, now_us));
             }
             all.sort_unstable();
@@ -243,7 +239,7 @@ mod tests {
                         let is_asking = other == node;
                         running[place] -= if is_asking { ended.min(running[place]) } else { 0 };
                         let ask = Ask { wanted: if is_asking { wanted } else { 0 }, held: running[place], ..ALL };
-                        running[place] += ledger.grant(other, ask, pace, now_us).count;
+                        running[place] += ledger.grant_behind(0, other, ask, pace, now_us).count;
                         told_us[place] = now_us;
                     }
                 }
@@ -257,7 +253,7 @@ mod tests {
         let (pace, mut ledger) = (pace(Some("100/s"), None), FlowLedger::new(0));
         let (mut now_us, mut count) = (SECOND_US, 0);
         while now_us < 11 * SECOND_US {
-            let grant = ledger.grant(1, ALL, pace, now_us);
+            let grant = ledger.grant_behind(0, 1, ALL, pace, now_us);
             count += grant.count;
             now_us += grant.again_us;
         }
@@ -267,10 +263,10 @@ mod tests {
     #[test]
     fn a_slow_rate_is_told_when_to_ask_again() {
         let (pace, mut ledger) = (pace(Some("1/m"), None), FlowLedger::new(0));
-        assert_eq!(ledger.grant(1, ALL, pace, 61 * SECOND_US).count, 1);
-        let none = ledger.grant(2, ALL, pace, 62 * SECOND_US);
+        assert_eq!(ledger.grant_behind(0, 1, ALL, pace, 61 * SECOND_US).count, 1);
+        let none = ledger.grant_behind(0, 2, ALL, pace, 62 * SECOND_US);
         assert_eq!((none.count, none.again_us), (0, SECOND_US));
-        assert_eq!(ledger.grant(2, ALL, pace, 121 * SECOND_US).count, 1);
+        assert_eq!(ledger.grant_behind(0, 2, ALL, pace, 121 * SECOND_US).count, 1);
     }
 
     #[test]
@@ -280,7 +276,7 @@ mod tests {
                 let (pace, mut ledger) = (pace(rate, most), FlowLedger::new(0));
                 for (wanted, held) in [(0, 1), (1, 0), (0, 1), (5, 1), (1_000_000, 1), (0, 0)] {
                     let ask = Ask { wanted, held, ..ALL };
-                    let grant = ledger.grant(1, ask, pace, 20 * SECOND_US);
+                    let grant = ledger.grant_behind(0, 1, ask, pace, 20 * SECOND_US);
                     assert!(grant.again_us >= CONTENDED_US, "{pace:?} {ask:?}: {grant:?}");
                     assert!(
                         grant.count < wanted || grant.again_us == TELL_US,
@@ -298,26 +294,31 @@ mod tests {
             last_ago_us: Some(50 * SECOND_US),
             ..ALL
         };
-        assert_eq!(ledger.grant(1, told, pace, 101 * SECOND_US).count, 0);
-        assert_eq!(ledger.grant(2, ALL, pace, 3_650 * SECOND_US).count, 0);
-        assert_eq!(ledger.grant(2, ALL, pace, 3_651 * SECOND_US).count, 1);
+        assert_eq!(ledger.grant_behind(0, 1, told, pace, 101 * SECOND_US).count, 0);
+        assert_eq!(ledger.grant_behind(0, 2, ALL, pace, 3_650 * SECOND_US).count, 0);
+        assert_eq!(ledger.grant_behind(0, 2, ALL, pace, 3_651 * SECOND_US).count, 1);
     }
 
     #[test]
     fn a_slow_flow_begins_soon_and_a_faster_rate_counts_from_the_last_turn() {
         let mut ledger = FlowLedger::new(0);
         let slow = pace(Some("1/d"), None);
-        assert_eq!(ledger.grant(1, ALL, slow, 5 * SECOND_US).count, 0);
-        assert_eq!(ledger.grant(1, ALL, slow, 11 * SECOND_US).count, 1);
-        assert_eq!(ledger.grant(1, ALL, slow, 20 * SECOND_US).count, 0);
-        assert_eq!(ledger.grant(1, ALL, pace(Some("6/m"), None), 21 * SECOND_US).count, 1);
+        assert_eq!(ledger.grant_behind(0, 1, ALL, slow, 5 * SECOND_US).count, 0);
+        assert_eq!(ledger.grant_behind(0, 1, ALL, slow, 11 * SECOND_US).count, 1);
+        assert_eq!(ledger.grant_behind(0, 1, ALL, slow, 20 * SECOND_US).count, 0);
+        assert_eq!(
+            ledger
+                .grant_behind(0, 1, ALL, pace(Some("6/m"), None), 21 * SECOND_US)
+                .count,
+            1
+        );
     }
 
     #[test]
     fn what_a_silent_node_had_is_free_again() {
         let (pace, mut ledger) = (pace(None, Some(3)), FlowLedger::new(0));
-        assert_eq!(ledger.grant(1, ALL, pace, 2 * SECOND_US).count, 3);
-        assert_eq!(ledger.grant(2, ALL, pace, 3 * SECOND_US).count, 0);
-        assert_eq!(ledger.grant(2, ALL, pace, 8 * SECOND_US).count, 3);
+        assert_eq!(ledger.grant_behind(0, 1, ALL, pace, 2 * SECOND_US).count, 3);
+        assert_eq!(ledger.grant_behind(0, 2, ALL, pace, 3 * SECOND_US).count, 0);
+        assert_eq!(ledger.grant_behind(0, 2, ALL, pace, 8 * SECOND_US).count, 3);
     }
 }

@@ -7,7 +7,7 @@ use xcron_types::instant::duration;
 use xcron_types::json::{Duration, Invalid, must_be};
 
 /// Checks that an optional duration is within `range_ms`, and returns it in milliseconds.
-pub fn duration_within(
+pub(crate) fn duration_within(
     field: impl Display,
     given: Option<Duration>,
     range_ms: RangeInclusive<u64>,
@@ -22,7 +22,7 @@ pub fn duration_within(
     }
 }
 
-pub fn integer_within<T: PartialOrd + Display>(
+pub(crate) fn integer_within<T: PartialOrd + Display>(
     field: &str,
     given: Option<T>,
     range: RangeInclusive<T>,

@@ -14,7 +14,7 @@ use xcron_types::json::{Invalid, malformed};
 use xcron_types::v1::LATER_FIELDS;
 
 /// Whether a body may be an edited response. Every response has `delivery`, which few people write themselves.
-pub fn is_written_back(body: &str) -> bool {
+pub(crate) fn is_written_back(body: &str) -> bool {
     value_at(body, "delivery").is_some()
 }
 
@@ -86,7 +86,7 @@ fn is_omitted(body: &str, path: &str) -> bool {
 
 /// Whether the definition has a field that cannot be combined with `period`. A request that replaces a task with such a
 /// definition is taken to remove `period` on purpose.
-pub fn excludes_period(definition: &Definition) -> bool {
+pub(crate) fn excludes_period(definition: &Definition) -> bool {
     let callback = &definition.callback;
     !definition.schedule.is_periodic()
         || definition.schedule == Schedule::Manual

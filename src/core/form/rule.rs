@@ -98,7 +98,7 @@ fn task_conditions_or_default(when: Option<AlertConditions>) -> AlertConditions 
 }
 
 /// Converts a stored rule to its API form, with its defaults filled in.
-pub fn show_rule(rule: &Rule) -> AlertDefinition {
+pub(crate) fn show_rule(rule: &Rule) -> AlertDefinition {
     let mut when = AlertConditions::default();
     when.failed = rule.when.failed_after.map(|after| WhenFailed {
         after: Some(Bounded(after.into())),

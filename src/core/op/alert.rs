@@ -115,9 +115,4 @@ impl AlertOp {
             removed: removed.map(|rule| rule.id).collect(),
         }
     }
-
-    /// The task whose runs this operation may end. Always `None` for alert operations.
-    pub fn ends_fires_of(&self) -> Option<TaskKey> {
-        None
-    }
 }

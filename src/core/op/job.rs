@@ -160,7 +160,7 @@ impl JobTicket {
 
 impl JobOp {
     /// The task whose runs this operation may end, if any.
-    pub fn ends_fires_of(&self) -> Option<TaskKey> {
+    pub(crate) fn ends_fires_of(&self) -> Option<TaskKey> {
         match self {
             Self::Accept { settle, .. } => Some(settle.of.key),
             Self::Heartbeat { ticket, .. } | Self::Finish { ticket, .. } => Some(ticket.key),

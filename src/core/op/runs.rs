@@ -42,7 +42,7 @@ pub struct RemoveCounts {
 
 impl RunsOp {
     /// The task whose runs this operation may end. Always `None` for these operations.
-    pub fn ends_fires_of(&self) -> Option<TaskKey> {
+    pub(crate) fn ends_fires_of(&self) -> Option<TaskKey> {
         match self {
             Self::Start | Self::RemoveRuns(_) | Self::RemoveCounts(_) | Self::DropOutput(_) => None,
         }

@@ -160,7 +160,7 @@ impl TrackingOp {
     /// compare that task before and after, and record any new outcomes.
     ///
     /// `None` if the operation touches no unfinished run. For example, `Resolve` concerns a run that has already ended.
-    pub fn ends_fires_of(&self) -> Option<TaskKey> {
+    pub(crate) fn ends_fires_of(&self) -> Option<TaskKey> {
         match self {
             // These two change the time at which a waiting run is retried.
             Self::Park(run) | Self::Wake { run, .. } => Some(run.key),

@@ -52,7 +52,7 @@ impl Alerted {
         self.0.as_ref()?.rules.get(&rule).map(Vec::as_slice)
     }
 
-    pub fn no_success_since_ms(&self) -> Option<u64> {
+    pub(crate) fn no_success_since_ms(&self) -> Option<u64> {
         self.0.as_ref()?.no_success_since_ms
     }
 

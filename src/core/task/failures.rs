@@ -34,7 +34,7 @@ impl TaskState {
     }
 
     /// Whether `outcome` belongs to a failure that is still open.
-    pub fn is_open_failure(&self, outcome: &Outcome) -> bool {
+    pub(crate) fn is_open_failure(&self, outcome: &Outcome) -> bool {
         let redriven = self.live.iter().filter(|live| live.fire.trigger.is_redrive());
         let mut open = self
             .all_failures()

@@ -15,7 +15,7 @@ impl Outcome {
 impl TaskState {
     /// The due time of the latest delivered run. Also looks at recent outcomes, in case the task has only just had
     /// `callback.template` turned on, and so has not recorded this time yet.
-    pub fn last_success_ms(&self) -> Option<u64> {
+    pub(crate) fn last_success_ms(&self) -> Option<u64> {
         let known_ms = self.templated.0.as_ref().and_then(|known| known.last_success_ms);
         known_ms.max(self.outcomes.iter().filter_map(Outcome::success_ms).max())
     }

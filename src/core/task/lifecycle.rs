@@ -74,7 +74,7 @@ impl Lifecycle {
     }
 
     /// The remembered result of the delete request with this idempotency key, if any.
-    pub fn deletion_by(&self, request: u128) -> Option<Deletion> {
+    pub(crate) fn deletion_by(&self, request: u128) -> Option<Deletion> {
         let mut deletions = self.deletions().iter().copied();
         deletions.find(|deletion| request != 0 && deletion.request == request)
     }
@@ -86,7 +86,7 @@ impl Lifecycle {
     }
 
     /// Whether this revision is known to have ended with a delete.
-    pub fn was_deleted(&self, revision: u32) -> bool {
+    pub(crate) fn was_deleted(&self, revision: u32) -> bool {
         self.deletions().iter().any(|deletion| deletion.revision == revision)
     }
 
@@ -125,12 +125,12 @@ impl Lifecycle {
 
     /// The time of the first of the countdown's consecutive restarts with no run in between. `None` if `next_due_ms`
     /// was not set by a restart.
-    pub fn series_since_ms(&self, next_due_ms: Option<u64>) -> Option<u64> {
+    pub(crate) fn series_since_ms(&self, next_due_ms: Option<u64>) -> Option<u64> {
         let series = self.countdown_restarts()?;
         (Some(series.due_ms) == next_due_ms).then_some(series.since_ms)
     }
 
-    pub fn set_series(&mut self, series: Option<Restarts>) {
+    pub(crate) fn set_series(&mut self, series: Option<Restarts>) {
         if series.is_some() || self.0.is_some() {
             self.0.get_or_insert_default().series = series;
         }

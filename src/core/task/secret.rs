@@ -20,7 +20,7 @@ pub const HIDDEN: &str = "***";
 /// [`HIDDEN`] in percent-encoded form, as many URL libraries send it back.
 const HIDDEN_ENCODED: &str = "%2A%2A%2A";
 /// How to write three literal asterisks in a URL, so that they are not taken for a hidden secret.
-pub const ASTERISKS: &str = "**%2A";
+pub(crate) const ASTERISKS: &str = "**%2A";
 
 /// Whether a header's name marks its value as secret. `header` must be in lower case.
 pub fn is_secret(header: &str) -> bool {

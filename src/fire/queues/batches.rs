@@ -12,7 +12,7 @@ const OFFERED_MAX: u16 = 100;
 impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     /// Takes up to `limit` of a flow's waiting items for which `may_join` returns true. They get no concurrency
     /// permits, so the flow must have an item in flight whose request they join.
-    pub fn take_for_batch(&mut self, flow: K, limit: usize, may_join: impl Fn(&T) -> bool) -> Vec<T> {
+    pub(crate) fn take_for_batch(&mut self, flow: K, limit: usize, may_join: impl Fn(&T) -> bool) -> Vec<T> {
         let mut taken = Vec::new();
 
         self.change(flow, |queue| {
@@ -39,7 +39,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     }
 
     /// Returns items to the front of their flow's queue. The request for which they were taken must still be in flight.
-    pub fn put_first(&mut self, flow: K, items: Vec<T>) {
+    pub(crate) fn put_first(&mut self, flow: K, items: Vec<T>) {
         self.change(flow, |queue| {
             items.into_iter().rev().for_each(|item| queue.waiting.push_front(item));
         });

@@ -53,7 +53,7 @@ impl Window {
 
     /// Returns the part of the range between `now_ms` and `to_ms` that still needs prefetching, and marks it as handed
     /// out. `None` if nothing is due in the range.
-    pub fn begin_prepare(&mut self, now_ms: u64, to_ms: u64) -> Option<ToPrepare> {
+    pub(crate) fn begin_prepare(&mut self, now_ms: u64, to_ms: u64) -> Option<ToPrepare> {
         let from_ms = std::mem::replace(&mut self.ahead.prepared_to_ms, to_ms).max(now_ms + 1);
         let added = std::mem::take(&mut self.ahead.added);
         // `next_due_ms` ignores each lane (one flow's timers) that has handed out as many runs as it may. So while any

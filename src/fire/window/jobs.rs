@@ -13,7 +13,7 @@ const TAKEN_MAX: usize = 64;
 impl Window {
     /// Takes a batch of tasks with overdue jobs. Returns the time since which this node has been able to fire, and the
     /// tasks, or `None` if there are none. The caller must put back any timers that remain in the due index.
-    pub fn take_overdue_jobs(&mut self, now_ms: u64) -> Option<(u64, Vec<TaskKey>)> {
+    pub(crate) fn take_overdue_jobs(&mut self, now_ms: u64) -> Option<(u64, Vec<TaskKey>)> {
         let mut keys = Vec::new();
         while keys.len() < TAKEN_MAX
             && let Some(((_, key), _)) = self.lanes.take_aside(JOBS, now_ms)

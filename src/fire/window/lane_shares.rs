@@ -268,7 +268,7 @@ impl Window {
 
     /// Remembers the position of the queued run that `ticket` identifies, so that it can be dropped from memory now and
     /// reloaded from the due index later. The caller must still release the ticket.
-    pub fn drop_waiting(&mut self, ticket: &Ticket, namespace: &Arc<str>) {
+    pub(crate) fn drop_waiting(&mut self, ticket: &Ticket, namespace: &Arc<str>) {
         let Some(taken) = self.busy.get(&ticket.work) else {
             return;
         };
@@ -298,7 +298,7 @@ impl Window {
     ///
     /// Returns a namespace and a range of that index, or `None` if no reload is due. The caller must read the range and
     /// pass the result to [`Self::end_dropped`].
-    pub fn begin_dropped(&mut self, now_ms: u64) -> Option<(Arc<str>, Refill)> {
+    pub(crate) fn begin_dropped(&mut self, now_ms: u64) -> Option<(Arc<str>, Refill)> {
         let ReloadCandidate {
             namespace, free_lanes, ..
         } = self.lane_shares.next_to_reload(now_ms, self.entries_max)?;
@@ -321,7 +321,7 @@ impl Window {
     /// which they were dropped because their namespace used too much of it, and remembers where the next page starts.
     ///
     /// `page` is the range of the due index that the caller has read from disk, and `timers` is what it has found.
-    pub fn end_dropped(&mut self, namespace: &str, page: Refill, timers: &[(u64, TaskKey, DueEntry)]) {
+    pub(crate) fn end_dropped(&mut self, namespace: &str, page: Refill, timers: &[(u64, TaskKey, DueEntry)]) {
         let dropped_by_namespace = &mut self.lane_shares.dropped;
         let Some(dropped) = dropped_by_namespace.get_mut(namespace) else {
             return;

@@ -52,7 +52,7 @@ impl Window {
     /// Takes over the barriers (blocks on the requests of tasks that are being deleted) from `former`, the window that
     /// this one replaces, if both belong to the same leadership. Attempts made under `former` are treated like an
     /// earlier leader's: they may have been sent without being recorded.
-    pub fn continue_bars(&mut self, former: &mut Self) {
+    pub(crate) fn continue_bars(&mut self, former: &mut Self) {
         self.sends.maybe_sent_to_ms = None;
         if former.generation == self.generation {
             self.sends.barriers = std::mem::take(&mut former.sends.barriers);
@@ -61,7 +61,7 @@ impl Window {
 
     /// Records that earlier leaders may have sent, without recording it, any run due up to `latest_ms`: the latest time
     /// that their clocks can have shown. Only the first call has an effect.
-    pub fn note_earlier_leaders(&mut self, latest_ms: impl FnOnce() -> u64) {
+    pub(crate) fn note_earlier_leaders(&mut self, latest_ms: impl FnOnce() -> u64) {
         self.sends.maybe_sent_to_ms.get_or_insert_with(latest_ms);
     }
 
@@ -90,7 +90,7 @@ impl Window {
 
     /// Notes that the log operation for the run that `ticket` identifies had no effect, so the task's state may not
     /// show a request that was sent. A later delete then does not claim that the run was never sent.
-    pub fn note_unrecorded(&mut self, ticket: &Ticket) {
+    pub(crate) fn note_unrecorded(&mut self, ticket: &Ticket) {
         // A delete reports only on the task's callback, and not on notifications to its `on_result` URL.
         if ticket.work.is_result {
             return;

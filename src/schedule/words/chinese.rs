@@ -115,7 +115,7 @@ mod tests {
             ("0 12 * * SUN#2", "每月第 2 个周日，12:00"),
         ] {
             let cron = Cron::parse(line, "UTC").expect(line);
-            assert_eq!(cron.describe_in(Language::Chinese), format!("{words}（UTC）。"));
+            assert_eq!(cron.phrase(Language::Chinese), format!("{words}（UTC）"));
         }
     }
 }

@@ -210,13 +210,7 @@ impl FromArgMatches for Flags {
 /// Checks a file without flags and variables.
 #[inline]
 pub fn check_file(path: &Path) -> Result<(), LoadError> {
-    file_warnings(path).map(drop)
-}
-
-/// Like [`check_file`], but returns the [warnings](Config::warnings) about a valid file.
-#[inline]
-pub fn file_warnings(path: &Path) -> Result<Vec<String>, LoadError> {
-    load_file(path).map(|config| config.warnings())
+    load_file(path).map(drop)
 }
 
 /// Reads and checks a file without flags and variables.

@@ -203,10 +203,7 @@ async fn among_others<P: net::ListenPeers>(
             first_node: foreign.as_ref().filter(|_| secret.is_generated()),
         };
         let identity = wait.run(&mut waiting).await?;
-        outdated_peers::refuse_to_join(membership.view()).await?;
-        memory.set_start(identity.start);
-        membership.adopt(identity.cluster, identity.groups)?;
-        greeting.set_cluster(identity.cluster);
+        announce_cluster(&identity, &memory, &membership, &greeting).await?;
         identity
     };
     let peers = PeerWorld {
@@ -218,6 +215,21 @@ async fn among_others<P: net::ListenPeers>(
         foreign,
     };
     Ok(entered(waiting, identity, peers))
+}
+
+/// Tells the other nodes that this new node has joined their cluster, unless one of them is outdated.
+async fn announce_cluster(
+    identity: &Identity,
+    memory: &Memory,
+    membership: &Membership,
+    greeting: &Greeting,
+) -> Result<(), BootstrapError> {
+    outdated_peers::refuse_to_join(membership.view()).await?;
+
+    memory.set_start(identity.start);
+    membership.adopt(identity.cluster, identity.groups)?;
+    greeting.set_cluster(identity.cluster);
+    Ok(())
 }
 
 fn watched(network: &Arc<dyn Network>, foreign: Option<&ForeignTraffic>) -> Arc<dyn Network> {

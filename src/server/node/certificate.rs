@@ -55,7 +55,7 @@ impl CertificateFiles {
     }
 
     /// When the certificate expires, in seconds since the Unix epoch.
-    pub fn expiry_secs(&self) -> Option<u64> {
+    pub(crate) fn expiry_secs(&self) -> Option<u64> {
         self.violated_bound_secs(Duration::MAX)
     }
 

@@ -62,7 +62,7 @@ fn store_needs_rejoin(error: &StoreError) -> bool {
     }
 }
 
-/// For the two released variants that hold their cause only as text, and cannot gain a member.
+/// For the two variants that hold their cause only as text.
 fn recommends_rejoin(text: &str) -> bool {
     text.contains("--rejoin")
 }

@@ -103,12 +103,12 @@ impl Memory {
     }
 
     /// Sets this node's own start, once it is on disk.
-    pub fn set_start(&self, start: Start) {
+    pub(crate) fn set_start(&self, start: Start) {
         *self.0.own_start.lock() = start;
     }
 
     /// The number of the last synced frame of this node's log. The log raises it.
-    pub fn own_log(&self) -> Arc<AtomicU64> {
+    pub(crate) fn own_log(&self) -> Arc<AtomicU64> {
         self.0.own_log.clone()
     }
 
@@ -123,7 +123,7 @@ impl Memory {
 
     /// Asks the other nodes whether they have seen a later state of this one. This happens before the node reads its log or
     /// votes. It does not wait for nodes that do not answer: they would refuse the handshake later.
-    pub async fn ask_the_others(
+    pub(crate) async fn ask_the_others(
         &self,
         greeting: &Greeting,
         dialer: &dyn Dial,
@@ -143,7 +143,7 @@ impl Memory {
     }
 
     /// Remembers the addresses of the live members. The caller does not wait for the disk.
-    pub fn note_addresses(&self, view: &ClusterView) {
+    pub(crate) fn note_addresses(&self, view: &ClusterView) {
         let members = view
             .live()
             .filter(|member| member.facts.node != view.me && member.facts.cluster.is_some());
@@ -193,7 +193,7 @@ impl Memory {
     }
 
     /// Completes with the error when the table cannot be written any more.
-    pub async fn until_failed(&self) -> String {
+    pub(crate) async fn until_failed(&self) -> String {
         let mut kept = self.0.kept.subscribe();
         let failed = kept.wait_for(Result::is_err).await;
         // This handle holds the sender, so it is never dropped.
@@ -206,7 +206,7 @@ impl Memory {
     }
 
     /// Completes when [`Self::is_superseded`] becomes true.
-    pub async fn until_superseded(&self) {
+    pub(crate) async fn until_superseded(&self) {
         let told = self.0.superseded.notified();
         if !self.is_superseded() {
             told.await;

@@ -63,7 +63,6 @@ pub struct AllMetrics {
     pub cluster: Arc<admin::Metrics>,
     pub trusted_clock: Arc<trusted_clock::Metrics>,
     pub space: Arc<disk::Metrics>,
-    /// Not in `fire`, because that released struct cannot gain a member.
     pub(super) busy_responses: Counter,
 }
 

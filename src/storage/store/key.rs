@@ -189,18 +189,18 @@ pub fn facet_count(group: GroupId, facet: Facet) -> [u8; 12] {
 }
 
 /// Whether a key of the table of facets is one of [`facet_count`].
-pub fn is_facet_count(bytes: &[u8]) -> bool {
+pub(crate) fn is_facet_count(bytes: &[u8]) -> bool {
     bytes.get(2) == Some(&0)
 }
 
 /// Whether a key of the table of facets belongs to a target.
-pub fn is_of_target(bytes: &[u8]) -> bool {
+pub(crate) fn is_of_target(bytes: &[u8]) -> bool {
     let kind = bytes.get(2 + usize::from(is_facet_count(bytes)));
     kind == Some(&facet_parts(Facet::Target(0)).0)
 }
 
 /// Decodes a key of a failed fire: its instant and its task. `None` if it has another length.
-pub fn parse_failed_at(bytes: &[u8]) -> Option<(u64, TaskKey)> {
+pub(crate) fn parse_failed_at(bytes: &[u8]) -> Option<(u64, TaskKey)> {
     let at_ms = u64::from_be_bytes(bytes.get(3..11)?.try_into().ok()?);
     Some((at_ms, TaskKey(bytes.get(11..)?.try_into().ok()?)))
 }
@@ -209,7 +209,7 @@ pub fn parse_failed_at(bytes: &[u8]) -> Option<(u64, TaskKey)> {
 const AUXILIARY: u8 = 0x80;
 
 /// The start of the keys of a group's auxiliary rows of one kind: `group u16 | 0x80 + kind`.
-pub fn auxiliary_start(group: GroupId, kind: AuxKind) -> [u8; 3] {
+pub(crate) fn auxiliary_start(group: GroupId, kind: AuxKind) -> [u8; 3] {
     let [high, low] = group.0.to_be_bytes();
     [high, low, AUXILIARY + kind as u8]
 }

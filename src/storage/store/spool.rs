@@ -17,7 +17,7 @@ use xcron_types::id::GroupId;
 use xcron_types::limits::PEER_PARTS_BYTES_MAX;
 
 /// Largest piece, in bytes: one chunk of a snapshot. The directory is a single row, so a chunk can be as large as any message.
-pub const PIECE_BYTES_MAX: usize = PEER_PARTS_BYTES_MAX;
+pub(crate) const PIECE_BYTES_MAX: usize = PEER_PARTS_BYTES_MAX;
 
 /// The pieces of a spool, in order.
 pub type Pieces = Box<dyn Iterator<Item = io::Result<Bytes>> + Send>;

@@ -13,11 +13,11 @@ pub const MAGIC: u32 = u32::from_le_bytes(*b"xWf1");
 /// Size of a frame without its payload.
 pub const HEADER_BYTES: usize = 40;
 /// Frames start at multiples of this.
-pub const ALIGN: usize = 8;
+pub(crate) const ALIGN: usize = 8;
 /// Bytes in the payload of an entries frame before the first record.
-pub const ENTRIES_BYTES: usize = 16;
+pub(crate) const ENTRIES_BYTES: usize = 16;
 /// Bytes of an entry's record before the entry itself: length and checksum.
-pub const RECORD_BYTES: usize = 8;
+pub(crate) const RECORD_BYTES: usize = 8;
 /// Bytes of one group in a head frame, without its opaque values.
 const HEAD_GROUP_BYTES: usize = 40;
 
@@ -80,7 +80,7 @@ impl Salt {
     }
 
     /// Checksum of one entry. It includes group and index, so an entry that was read from a wrong position does not pass.
-    pub fn entry_crc(self, group: u16, index: u64, entry: &[u8]) -> u32 {
+    pub(crate) fn entry_crc(self, group: u16, index: u64, entry: &[u8]) -> u32 {
         let mut place = [0; 10];
         place[..2].copy_from_slice(&group.to_le_bytes());
         place[2..].copy_from_slice(&index.to_le_bytes());
@@ -121,7 +121,7 @@ pub fn frame_bytes(payload: usize) -> usize {
 }
 
 /// Converts a length to 32 bits. It always fits, because a segment has at most 1 GiB.
-pub fn len32(length: usize) -> u32 {
+pub(crate) fn len32(length: usize) -> u32 {
     u32::try_from(length).unwrap_or(u32::MAX)
 }
 
@@ -259,7 +259,7 @@ impl<'a> Entries<'a> {
 }
 
 /// Size of the payload with these entries, in bytes.
-pub fn entries_payload_bytes(entries: &[Bytes]) -> usize {
+pub(crate) fn entries_payload_bytes(entries: &[Bytes]) -> usize {
     ENTRIES_BYTES + entries.iter().map(|entry| RECORD_BYTES + entry.len()).sum::<usize>()
 }
 
@@ -277,7 +277,7 @@ pub fn encode_entries(out: &mut Vec<u8>, salt: Salt, group: u16, first_index: u6
 
 /// The entry of a record that was read from the disk. `None` if it is not the entry that was written for this group and
 /// index.
-pub fn entry_of_record(record: &[u8], salt: Salt, group: u16, index: u64) -> Option<&[u8]> {
+pub(crate) fn entry_of_record(record: &[u8], salt: Salt, group: u16, index: u64) -> Option<&[u8]> {
     let mut reader = Reader(record);
     let (length, crc) = (reader.u32()?, reader.u32()?);
     let entry = reader.0;
@@ -285,7 +285,7 @@ pub fn entry_of_record(record: &[u8], salt: Salt, group: u16, index: u64) -> Opt
 }
 
 /// Bytes that a group takes in a head frame.
-pub fn head_group_bytes(state: &RecoveredGroup) -> usize {
+pub(crate) fn head_group_bytes(state: &RecoveredGroup) -> usize {
     let [vote, committed, mark] = opaque(state);
     HEAD_GROUP_BYTES
         + [vote, committed, mark]
@@ -304,7 +304,7 @@ fn opaque(state: &RecoveredGroup) -> [Option<&Bytes>; 3] {
 }
 
 /// Appends the payload of a head frame. `groups` must be in ascending order.
-pub fn encode_head<'a>(out: &mut Vec<u8>, groups: impl ExactSizeIterator<Item = (u16, &'a RecoveredGroup)>) {
+pub(crate) fn encode_head<'a>(out: &mut Vec<u8>, groups: impl ExactSizeIterator<Item = (u16, &'a RecoveredGroup)>) {
     out.extend_from_slice(&len32(groups.len()).to_le_bytes());
     for (group, state) in groups {
         let values = opaque(state);

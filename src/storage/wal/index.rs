@@ -397,7 +397,7 @@ impl Index {
     }
 
     /// Bytes on disk of all live entries.
-    pub fn live_bytes(&self) -> u64 {
+    pub(crate) fn live_bytes(&self) -> u64 {
         self.live_bytes
     }
 

@@ -11,7 +11,7 @@ use crate::wal::frame::{Entries, Record, encode_head, head_group_bytes};
 use crate::wal::group::RecoveredGroup;
 
 /// Stands for a segment that no longer exists: its entries are known only from a head frame.
-pub const NO_SEGMENT: u32 = 0;
+pub(crate) const NO_SEGMENT: u32 = 0;
 
 /// The entries `first..end` of a group are in this segment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,7 +88,7 @@ impl Ledger {
     }
 
     /// Live entries were written again to `segment`.
-    pub fn relocate(&mut self, group: u16, first: u64, count: u64, segment: u32) {
+    pub(crate) fn relocate(&mut self, group: u16, first: u64, count: u64, segment: u32) {
         if let Some(written) = self.groups.get_mut(&group) {
             written.relocate(first, first.saturating_add(count), segment);
         }
@@ -191,7 +191,7 @@ impl Ledger {
     }
 
     /// The oldest segment that holds a live entry.
-    pub fn oldest_segment(&self) -> Option<u32> {
+    pub(crate) fn oldest_segment(&self) -> Option<u32> {
         self.groups
             .values()
             .flat_map(|written| &written.runs)
@@ -211,12 +211,12 @@ impl Ledger {
     }
 
     /// Appends the payload of a head frame with all groups.
-    pub fn encode_head(&self, out: &mut Vec<u8>) {
+    pub(crate) fn encode_head(&self, out: &mut Vec<u8>) {
         encode_head(out, self.groups.iter().map(|(group, written)| (*group, &written.state)));
     }
 
     /// Current size of the payload of a head frame, in bytes.
-    pub fn head_bytes(&self) -> usize {
+    pub(crate) fn head_bytes(&self) -> usize {
         4 + self
             .groups
             .values()

@@ -37,12 +37,12 @@ impl Position {
     }
 
     /// Whether the entry is on disk.
-    pub fn is_placed(self) -> bool {
+    pub(crate) fn is_placed(self) -> bool {
         self.segment != PENDING && self.segment != NO_SEGMENT
     }
 
     /// Bytes that the record takes on disk.
-    pub fn live_bytes(self) -> u64 {
+    pub(crate) fn live_bytes(self) -> u64 {
         if self.is_placed() {
             u64::from(self.bytes) + RECORD_BYTES as u64
         } else {

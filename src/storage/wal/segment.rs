@@ -14,7 +14,7 @@ use crate::wal::frame::{Reader, len32};
 /// Bytes before the first frame of a segment.
 pub const SEGMENT_HEADER_BYTES: u32 = 4096;
 /// Largest size of a segment.
-pub const SEGMENT_BYTES_MAX: u64 = 1 << 30;
+pub(crate) const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 /// Version of the format of segments, frames and watermark. Raise it for every new kind of frame.
 pub const VERSION: u32 = 1;
 const MAGIC: [u8; 8] = *b"xcronWAL";

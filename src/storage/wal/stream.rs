@@ -190,7 +190,7 @@ impl LogStream {
     }
 
     /// Adds entries as frames of new or moved entries. Each frame is as large as allowed.
-    pub fn put_entries(
+    pub(crate) fn put_entries(
         &mut self,
         kind: Kind,
         group: u16,
@@ -376,18 +376,18 @@ impl LogStream {
     }
 
     /// Whether the next segment must still be prepared.
-    pub fn wants_segment(&self) -> bool {
+    pub(crate) fn wants_segment(&self) -> bool {
         self.next.is_none()
     }
 
     /// The oldest segment, if it is at least `behind` segments behind the newest one.
-    pub fn oldest_if_behind(&self, behind: u32) -> Option<u32> {
+    pub(crate) fn oldest_if_behind(&self, behind: u32) -> Option<u32> {
         let first = self.watermark.mark().first;
         (self.tail.number - first >= behind).then_some(first)
     }
 
     /// Bytes of all segments of the log.
-    pub fn disk_bytes(&self) -> u64 {
+    pub(crate) fn disk_bytes(&self) -> u64 {
         (u64::from(self.tail.number - self.watermark.mark().first) + 1) * self.segment_bytes
     }
 

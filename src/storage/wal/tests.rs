@@ -80,7 +80,7 @@ fn only_a_gap_or_a_too_large_value_is_refused() {
     wal.append(1, 1, vec![bytes("a")], results.done(0));
     wal.append(1, 3, vec![bytes("c")], results.done(1));
     wal.append(1, 1, vec![bytes("again")], results.done(2));
-    let huge = Bytes::from(vec![0; wal.entry_bytes_max() + 1]);
+    let huge = Bytes::from(vec![0; super::entry_bytes_max(small().segment_bytes) + 1]);
     wal.append(1, 2, vec![huge.clone()], results.done(3));
     wal.save_vote(1, huge.clone(), results.done(4));
     wal.append(1, 2, vec![huge.slice(1..)], results.done(5));

@@ -14,7 +14,7 @@ use crate::wal::frame::Reader;
 /// Name of the file.
 pub const NAME: &str = "watermark";
 /// Its size, in bytes.
-pub const FILE_BYTES: u64 = 2 * SLOT_SPACING;
+pub(crate) const FILE_BYTES: u64 = 2 * SLOT_SPACING;
 /// Distance between the two slots. Each has its own disk block.
 const SLOT_SPACING: u64 = 4096;
 const MAGIC: [u8; 8] = *b"xcronMRK";

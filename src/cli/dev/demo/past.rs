@@ -37,7 +37,7 @@ fn timestamp(zoned: &Zoned) -> anyhow::Result<Timestamp> {
 
 impl Demo {
     /// The time at which the test clock must start.
-    pub fn start_of_past(&self) -> anyhow::Result<Timestamp> {
+    pub(crate) fn start_of_past(&self) -> anyhow::Result<Timestamp> {
         let [(first, _), ..] = self.stages()?;
         timestamp(&first)
     }
@@ -59,7 +59,7 @@ impl Demo {
     }
 
     /// Adds the tasks to a node on the test clock, and advances that clock to the present.
-    pub async fn record_past(&self, client: &Client) -> anyhow::Result<()> {
+    pub(crate) async fn record_past(&self, client: &Client) -> anyhow::Result<()> {
         let ledger = &self.services.ledger;
         let mut has_clearing = false;
 

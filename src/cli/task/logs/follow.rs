@@ -178,7 +178,7 @@ fn queued_due_times(task: &TaskInfo) -> impl Iterator<Item = Timestamp> {
     // The queue also holds calls that report a result to the task's `on_result` URL. They have no job output.
     task.queued
         .iter()
-        .filter(|queued| queued.trigger != Trigger::Result.into())
+        .filter(|queued| queued.trigger != Trigger::Result)
         .map(|queued| queued.due_at)
 }
 

@@ -24,7 +24,7 @@ pub fn fewer_replicas(before: usize, after: usize) -> Option<String> {
 }
 
 /// Returns a warning if removing the node would leave fewer live nodes than the wanted number of replicas.
-pub fn removal_warning(status: &ClusterStatus, removed: &str) -> Option<String> {
+pub(crate) fn removal_warning(status: &ClusterStatus, removed: &str) -> Option<String> {
     let others = status.nodes.iter().filter(|node| node.id != removed);
     let left = others.filter(|node| node.alive && !node.draining).count();
     (left < status.copies_wanted).then(|| {

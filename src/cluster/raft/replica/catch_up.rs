@@ -123,7 +123,7 @@ impl Replica {
     }
 
     /// Sends entries that were read for a follower. The library ignores them if it needs others by now.
-    pub fn send_fetched(&mut self, to: NodeId, term: u64, entries: Vec<Entry>) {
+    pub(crate) fn send_fetched(&mut self, to: NodeId, term: u64, entries: Vec<Entry>) {
         if self.job(to, term, CatchUpKind::Entries).is_none() {
             return;
         }
@@ -141,7 +141,7 @@ impl Replica {
     }
 
     /// The follower has installed a snapshot up to `last`, or the try has failed. Its answer to the next probe is what counts.
-    pub fn snapshot_sent(&mut self, to: NodeId, term: u64, last: Option<LogId>) {
+    pub(crate) fn snapshot_sent(&mut self, to: NodeId, term: u64, last: Option<LogId>) {
         if self.job(to, term, CatchUpKind::Snapshot).is_some()
             && let Some(progress) = self.raft.mut_prs().get_mut(to)
         {
@@ -166,7 +166,7 @@ impl Replica {
     }
 
     /// A leader has sent a snapshot up to `last`. Returns whether it must be installed; then [`Self::end_install`] must follow.
-    pub fn begin_install(&mut self, leader: NodeId, term: u64, last: LogId) -> Result<bool, &'static str> {
+    pub(crate) fn begin_install(&mut self, leader: NodeId, term: u64, last: LogId) -> Result<bool, &'static str> {
         if self.is_stopped() || !self.follow(leader, term, self.now()) {
             return Err("the snapshot's sender is not this replica's leader");
         }
@@ -178,7 +178,7 @@ impl Replica {
     }
 
     /// The store has the snapshot on its disk. The replica starts anew from it, as it would after a restart.
-    pub fn end_install(&mut self) {
+    pub(crate) fn end_install(&mut self) {
         self.is_installing = false;
         self.integrity = Integrity::Intact;
         if std::mem::take(&mut self.awaits_repair) {

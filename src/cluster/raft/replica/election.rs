@@ -63,7 +63,7 @@ impl Timer {
         self.restart(self.heard);
     }
 
-    pub fn leadership_changed(&mut self, now: Duration) {
+    pub(crate) fn leadership_changed(&mut self, now: Duration) {
         self.changed = now;
         self.restart(now);
     }
@@ -112,7 +112,7 @@ impl Replica {
     }
 
     /// Stands for election if the time has come.
-    pub fn check_election(&mut self, now: Duration) {
+    pub(crate) fn check_election(&mut self, now: Duration) {
         let is_due = self.leader.is_none() && now >= self.timer.stands_at + self.timer.delay;
         if is_due && self.may_stand() && self.vote() == self.writes.synced_vote(self.log()) && !self.writes.is_full() {
             self.stand(now);
@@ -120,17 +120,17 @@ impl Replica {
     }
 
     /// When that time comes, if it is still ahead.
-    pub fn stands_after(&self, now: Duration) -> Duration {
+    pub(crate) fn stands_after(&self, now: Duration) -> Duration {
         let stands_at = self.timer.stands_at + self.timer.delay;
         if stands_at > now { stands_at } else { Duration::MAX }
     }
 
-    pub fn delay_elections(&mut self, delay: Duration) {
+    pub(crate) fn delay_elections(&mut self, delay: Duration) {
         self.timer.delay = delay;
     }
 
     /// Gives elections time for the slow disks without which this group has no majority.
-    pub fn allow_for_slow_disks(&mut self, slow: &BTreeMap<NodeId, Duration>) {
+    pub(crate) fn allow_for_slow_disks(&mut self, slow: &BTreeMap<NodeId, Duration>) {
         let members = &self.log().members;
         let has_majority =
             |within: &Duration| members.is_quorum(|node| slow.get(&node).is_none_or(|sync| sync <= within));

@@ -79,7 +79,7 @@ impl Leader {
 
 impl Replica {
     /// The term in which this replica leads.
-    pub fn led_term(&self) -> Option<u64> {
+    pub(crate) fn led_term(&self) -> Option<u64> {
         self.leader.as_ref().map(|leader| leader.term)
     }
 
@@ -96,18 +96,18 @@ impl Replica {
     }
 
     /// Whether `node` is this one, or has confirmed a heartbeat that was sent at `since` or later.
-    pub fn has_confirmed(&self, node: NodeId, since: Duration) -> bool {
+    pub(crate) fn has_confirmed(&self, node: NodeId, since: Duration) -> bool {
         let follower = self.leader.as_ref().and_then(|leader| leader.followers.get(&node));
         node == self.raft.id || follower.is_some_and(|follower| follower.confirmed >= Some(since))
     }
 
     /// Whether `node` has confirmed this leader within a lease.
-    pub fn is_in_touch(&self, node: NodeId) -> bool {
+    pub(crate) fn is_in_touch(&self, node: NodeId) -> bool {
         self.has_confirmed(node, self.now().saturating_sub(LEASE))
     }
 
     /// Sends a heartbeat in the next turn.
-    pub fn beat_soon(&mut self) {
+    pub(crate) fn beat_soon(&mut self) {
         if let Some(leader) = &mut self.leader {
             leader.must_beat = true;
             self.wake.add(self.id);
@@ -196,7 +196,7 @@ impl Replica {
     }
 
     /// Stops acting, and asks another voter to lead as soon as it has the whole log. The receiver gets a value if that fails.
-    pub fn begin_transfer(&mut self, to: NodeId) -> Result<oneshot::Receiver<()>, ChangeError> {
+    pub(crate) fn begin_transfer(&mut self, to: NodeId) -> Result<oneshot::Receiver<()>, ChangeError> {
         if to == self.raft.id || !self.log().members.voters.contains(&to) {
             return Err(ChangeError(format!(
                 "node {} is not one of the other voters",

@@ -15,7 +15,7 @@ use xcron_types::id::NodeId;
 
 impl Replica {
     /// Proposes the members that `change` makes of the present ones. The receiver gets a value when they are committed.
-    pub fn change_members(
+    pub(crate) fn change_members(
         &mut self,
         change: impl FnOnce(&mut Configuration) -> Result<(), ChangeError>,
     ) -> Result<oneshot::Receiver<()>, ChangeError> {

@@ -7,7 +7,7 @@ use xcron_core::verify::Integrity;
 use xcron_types::id::NodeId;
 
 impl Replica {
-    pub fn integrity(&self) -> &Integrity {
+    pub(crate) fn integrity(&self) -> &Integrity {
         &self.integrity
     }
 
@@ -19,7 +19,7 @@ impl Replica {
     ///
     /// Ignored if the replica is already damaged, because only a snapshot repairs it. Also ignored while a snapshot is
     /// being installed, because the result describes the old rows.
-    pub fn set_integrity(&mut self, integrity: Integrity) -> bool {
+    pub(crate) fn set_integrity(&mut self, integrity: Integrity) -> bool {
         if self.is_damaged() || self.is_installing || self.integrity == integrity {
             return false;
         }
@@ -31,13 +31,13 @@ impl Replica {
     }
 
     /// Allows a snapshot to replace the damaged rows. Call this once log entries are no longer applied to them.
-    pub fn await_repair(&mut self) {
+    pub(crate) fn await_repair(&mut self) {
         self.awaits_repair = true;
     }
 
     /// Returns the leader to ask for a repair snapshot. Returns `None` if no leader is known, no repair is needed, or a
     /// snapshot is already being installed.
-    pub fn repairer(&self) -> Option<NodeId> {
+    pub(crate) fn repairer(&self) -> Option<NodeId> {
         if !self.awaits_repair || self.is_installing {
             return None;
         }
@@ -54,13 +54,13 @@ impl Replica {
 
     /// Returns the id of the last log entry. A verification that starts now checks the replicas at the first blank
     /// entry after it. Returns `None` unless this replica is the acting leader.
-    pub fn last_entry_if_leading(&self) -> Option<LogId> {
+    pub(crate) fn last_entry_if_leading(&self) -> Option<LogId> {
         self.acting_term().map(|_| self.log().last)
     }
 
     /// Appends a blank entry, which marks the log position of a verification. Returns `None` unless this replica is the
     /// acting leader.
-    pub fn append_blank(&mut self) -> Option<()> {
+    pub(crate) fn append_blank(&mut self) -> Option<()> {
         self.acting_term()?;
         self.append(Content::Blank);
         self.changed();

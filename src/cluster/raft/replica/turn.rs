@@ -96,7 +96,7 @@ impl Writes {
     }
 
     /// The vote that is on disk.
-    pub fn synced_vote(&self, log: &Log) -> Vote {
+    pub(crate) fn synced_vote(&self, log: &Log) -> Vote {
         let before = self.open.iter().find_map(|(_, written)| match written {
             Written::Vote { before } => Some(*before),
             _ => None,
@@ -160,7 +160,7 @@ impl Replica {
     }
 
     /// Whether entries wait to be synced or applied. A replica that catches up, or gets a snapshot, waits on purpose.
-    pub fn waits_for_disk(&self) -> bool {
+    pub(crate) fn waits_for_disk(&self) -> bool {
         let log = &self.raft.raft_log;
         let is_current = self.leader.is_some() || self.raft.promotable() && !self.following.is_catching_up();
         let has_work =

@@ -44,7 +44,7 @@ impl Finding {
 }
 
 /// Whether `outcome` cannot trigger any alert rule. This is true for nearly all outcomes, and saves reading the rules.
-pub fn is_uneventful(state: &TaskState, outcome: &Outcome) -> bool {
+pub(crate) fn is_uneventful(state: &TaskState, outcome: &Outcome) -> bool {
     let is_prompt =
         || timings(state, outcome, UNKNOWN_CREATED_MS).all(|(_, elapsed_ms)| elapsed_ms <= ALERT_DURATION_MS_MIN);
     match outcome.verdict {
@@ -67,7 +67,7 @@ pub fn is_uneventful(state: &TaskState, outcome: &Outcome) -> bool {
 /// - `Some([])`: something other than a time limit, such as a failure.
 /// - `Some([DurationCondition::Late(run)])`: that `run` started late. Each [`DurationCondition`] names one exceeded
 ///   time limit.
-pub fn at_outcome(
+pub(crate) fn at_outcome(
     alert_on: &Conditions,
     earlier_alerts: Option<&[DurationCondition]>,
     state: &TaskState,
@@ -281,7 +281,7 @@ pub(crate) fn without_success(
 
 /// The time of the task's last success. If that is no longer in the state, the earliest time since which the task is
 /// known to have had none. 0 if the task has never succeeded.
-pub fn no_success_since_ms(state: &TaskState) -> u64 {
+pub(crate) fn no_success_since_ms(state: &TaskState) -> u64 {
     if let Some(saved_ms) = state.alerted.no_success_since_ms() {
         return saved_ms;
     }

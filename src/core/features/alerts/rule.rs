@@ -106,7 +106,7 @@ impl RuleOption {
 
 impl Rule {
     /// The labels that a task must have.
-    pub fn task_labels(&self) -> impl Iterator<Item = (&String, &String)> {
+    pub(crate) fn task_labels(&self) -> impl Iterator<Item = (&String, &String)> {
         self.labels.iter().filter(|(name, _)| !name.starts_with(OPTION_PREFIX))
     }
 
@@ -119,7 +119,7 @@ impl Rule {
     }
 
     /// Whether the rule matches every task of its namespace.
-    pub fn matches_all(&self) -> bool {
+    pub(crate) fn matches_all(&self) -> bool {
         self.tasks.is_empty() && self.task_labels().next().is_none()
     }
 

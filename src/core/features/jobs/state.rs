@@ -15,7 +15,7 @@ impl TaskState {
     }
 
     /// Whether the run `fire` had a long job that ended recently enough for the task to remember it.
-    pub fn was_job(&self, fire: FireKey) -> bool {
+    pub(crate) fn was_job(&self, fire: FireKey) -> bool {
         self.jobs.ended().iter().any(|ended| ended.fire == fire)
     }
 

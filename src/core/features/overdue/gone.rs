@@ -10,7 +10,7 @@ use crate::task::{Life, Outcome, TaskState, Trigger, Verdict};
 use xcron_types::id::TaskKey;
 
 /// The `cause` of the health finding about such a task.
-pub const CAUSE: &str = "gone";
+pub(crate) const CAUSE: &str = "gone";
 /// The search reads at most this many pages of history: several times what a retry of every open failure adds.
 const PAGES_MAX: usize = 64;
 

@@ -148,7 +148,7 @@ fn parse_label(unit: Unit, field: &str, label: &str) -> Result<u32, Invalid> {
 }
 
 /// Converts the task's `period` and `needs` to their API form, omitting default values.
-pub fn period_fields(definition: &Definition) -> PeriodFields {
+pub(crate) fn period_fields(definition: &Definition) -> PeriodFields {
     let Some(rule) = &definition.period else {
         return PeriodFields::default();
     };

@@ -133,7 +133,7 @@ impl<V: View> Decider<'_, V> {
         mut rule: Box<PeriodRule>,
         stored: Option<&TaskState>,
     ) -> Result<(), Undecided<V::Error>> {
-        self.check_period_unit(&rule, stored)?;
+        Self::check_period_unit(&rule, stored)?;
 
         // A task from an export brings its own ledger, so `op` needs no change.
         if let Some(imported) = self.imported_ledger() {
@@ -150,11 +150,11 @@ impl<V: View> Decider<'_, V> {
     }
 
     /// Refuses a change of `period.unit`, as from days to weeks, unless the stored ledger can be discarded.
-    fn check_period_unit(&self, rule: &PeriodRule, stored: Option<&TaskState>) -> Result<(), Undecided<V::Error>> {
+    fn check_period_unit(rule: &PeriodRule, stored: Option<&TaskState>) -> Result<(), Undecided<V::Error>> {
         match stored_ledger(stored) {
             Some(ledger) if ledger.unit != rule.unit => {
                 let is_in_use = stored.is_some_and(exists_with_period);
-                self.check_unit_change(ledger, is_in_use)
+                Self::check_unit_change(ledger, is_in_use)
             }
             _ => Ok(()),
         }
@@ -217,7 +217,7 @@ impl<V: View> Decider<'_, V> {
     }
 
     /// Refuses a definition whose `period.unit` is not that of the id's `ledger`, unless that ledger can be discarded.
-    fn check_unit_change(&self, ledger: &PeriodLedger, is_in_use: bool) -> Result<(), Undecided<V::Error>> {
+    fn check_unit_change(ledger: &PeriodLedger, is_in_use: bool) -> Result<(), Undecided<V::Error>> {
         let message = if is_in_use {
             "`period.unit` cannot be changed: create a task with another id"
         } else if !ledger.is_unused() {

@@ -70,13 +70,13 @@ impl Shared {
     }
 
     /// Whether the cluster settings are known, and allow nodes to send callbacks now.
-    pub fn are_callbacks_allowed(&self) -> bool {
+    pub(crate) fn are_callbacks_allowed(&self) -> bool {
         self.directory().is_some_and(|directory| !directory.holds_firing())
     }
 
     /// Returns the alert rules that every Raft group should store, according to this node's copy of the directory (the
     /// replicated cluster settings). `None` until the directory is known.
-    pub fn cluster_rules(&self) -> Option<Arc<RuleSet>> {
+    pub(crate) fn cluster_rules(&self) -> Option<Arc<RuleSet>> {
         let directory = self.directory()?;
 
         let mut cluster_rules = self.cluster_rules.lock();

@@ -75,7 +75,7 @@ impl<'l> Relay<'l> {
     }
 
     /// Syncs rules and forwards events on every tick. Returns once there are no rules.
-    pub async fn run_while_rules_exist(&mut self) -> Result<(), StoreError> {
+    pub(crate) async fn run_while_rules_exist(&mut self) -> Result<(), StoreError> {
         while self.sync_rules().await? {
             self.forward_all().await?;
             tokio::time::sleep(TICK).await;
@@ -85,7 +85,7 @@ impl<'l> Relay<'l> {
 
     /// Updates the alert rules stored in this Raft group from the cluster settings, and removes the queued events and
     /// other rows that deleted rules have left. Returns whether the group or the settings have any rules.
-    pub async fn sync_rules(&mut self) -> Result<bool, StoreError> {
+    pub(crate) async fn sync_rules(&mut self) -> Result<bool, StoreError> {
         let leader = self.leader;
         let stored = leader.rules()?;
         let Some(wanted) = leader.shared.cluster_rules() else {

@@ -215,12 +215,7 @@ impl Sender<'_> {
     }
 
     /// Whether the mailbox's messages are composed by the review of incidents (`server/incidents.rs`).
-    fn is_composed_by_incident_review(
-        &self,
-        cluster_settings: &Directory,
-        rule: &GroupRule,
-        mailbox: &Mailbox,
-    ) -> bool {
+    fn is_composed_by_incident_review(cluster_settings: &Directory, rule: &GroupRule, mailbox: &Mailbox) -> bool {
         let stored = cluster_settings.rules.get(&format!("{}/{}", rule.namespace, rule.name));
         let channel = cluster_settings.channels.get(&mailbox.id.channel_key());
         stored
@@ -238,7 +233,7 @@ impl Sender<'_> {
         now_ms: u64,
     ) -> bool {
         is_digest_due(mailbox, rule.digest_ms, now_ms)
-            && !self.is_composed_by_incident_review(cluster_settings, rule, mailbox)
+            && !Self::is_composed_by_incident_review(cluster_settings, rule, mailbox)
             && !self.waits_for_more_overdue_events(row, mailbox)
     }
 

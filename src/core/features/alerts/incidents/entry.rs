@@ -160,12 +160,7 @@ impl NoticeEntry {
         }
     }
 
-    /// The id of the task whose last response the notice should quote.
-    pub fn failing_task(&self) -> Option<&str> {
-        self.failing_finding()?.task.as_deref()
-    }
-
-    /// The finding that [`Self::failing_task`] is from, which has the task's namespace.
+    /// The finding that names the task whose last response the notice should quote.
     pub fn failing_finding(&self) -> Option<&HealthFinding> {
         let is_failing = |finding: &&HealthFinding| finding.reason.is_some() && finding.task.is_some();
         let first = self.findings().find(is_failing)?;

@@ -81,7 +81,11 @@ impl Chat {
             let now_ms = self.now_ms();
             let mut notice = self.log.review(seen, &self.mailbox, MINUTE_MS, now_ms);
             for entry in notice.iter_mut().flat_map(Notice::detailed_entries) {
-                if let Some(task) = entry.failing_task().filter(|_| self.quotes_responses) {
+                if let Some(task) = entry
+                    .failing_finding()
+                    .and_then(|finding| finding.task.as_deref())
+                    .filter(|_| self.quotes_responses)
+                {
                     entry.set_response(format!("response to {task}"));
                 }
             }
