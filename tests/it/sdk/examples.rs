@@ -33,7 +33,7 @@ async fn the_price_change_has_the_corrected_body() {
     assert_eq!((task.revision, &body["price"], body.get("sale")), (2, &json!(89), None));
     assert_eq!(task.next_due_at, "2100-01-01T00:00:00Z".parse().ok());
     let stale = client
-        .tasks().put(&task.id, &tomorrow("", URL))
+        .tasks().put(&task.id, &tomorrow(&task.id, URL))
         .if_match(1)
         .await;
     assert_eq!(stale.expect_err("outdated").code(), Some(&Code::Outdated));

@@ -5896,13 +5896,7 @@ export interface operations {
     };
     metrics: {
         parameters: {
-            query?: {
-                /**
-                 * @description With `false`, a renamed metric appears only under its new name.
-                 * @example false
-                 */
-                deprecated?: boolean;
-            };
+            query?: never;
             header?: never;
             path?: never;
             cookie?: never;
