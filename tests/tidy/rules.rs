@@ -128,7 +128,7 @@ const MAY_NAME_RELEASES: &[&str] = &[
 ];
 
 /// What names a release, besides a version such as `0.3.0`.
-const RELEASE_WORDS: &[&str] = &["d25d430", "older release", "earlier release", "first release"];
+const RELEASE_WORDS: &[&str] = &["d25d430", "older release", "earlier release", "the first release"];
 
 /// The markers of `src/core/history.rs`, and the operations that only write them.
 const MARKERS: &[&str] = &[

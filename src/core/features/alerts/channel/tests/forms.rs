@@ -114,7 +114,7 @@ fn a_bad_channel_is_refused_with_its_cause_and_without_its_secrets() {
 #[test]
 fn a_rule_reports_every_failure_of_its_namespace_by_default() {
     let rule = read_rule(r#"{"channels":["b","a","b"]}"#).expect("valid");
-    let shown = json!({"channels": ["a", "b"], "when": {"failed": {"after": 1}}, "digest": "1m"});
+    let shown = json!({"channels": ["a", "b"], "when": {"failed": {"after": 1}, "lost": true}, "digest": "1m"});
     assert_eq!(json!(form::rule::show_rule(&rule)), shown);
     assert!(rule.matches("any", &[]));
 }
