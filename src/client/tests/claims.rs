@@ -10,7 +10,7 @@ use tokio::time::sleep;
 
 use crate::tests::{Script, Step, ok, reject, respond};
 use crate::{Claim, JobHeaders, Receiver, Reporter};
-use xcron_types::problem::{Code, Problem};
+use xcron_types::problem::Code;
 use xcron_types::webhook::TEST_ID_PREFIX;
 
 const WON: &str = r#"{"cancel":false,"fence":7}"#;
@@ -69,17 +69,6 @@ async fn a_claim_without_a_response_is_repeated_and_the_work_gets_the_fence() {
     let result = reporter.run_claimed(&job(1), |claim| work(claim, 0)).await;
     assert!(result.expect("reported").is_some() && has_one_claimant(&script));
     assert_eq!(sent(&script, "output")[2], "Some(7)");
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_node_without_claims_gets_each_report_again_without_the_claimant() {
-    let problem = Problem::new(Code::Malformed, "unknown field `claimant`");
-    let refusal = || respond(400, &[], &[&json!(problem).to_string()]);
-    let accepted = || ok(r#"{"cancel":false}"#);
-    let (script, reporter) = node([refusal(), accepted(), refusal(), accepted()]);
-    (reporter.run_claimed(&job(1), |claim| work(claim, 0)).await).expect("reported");
-    let has_claimant: Vec<_> = sent(&script, "claimant").iter().map(Value::is_string).collect();
-    assert_eq!(has_claimant, [true, false, true, false]);
 }
 
 #[tokio::test(start_paused = true)]

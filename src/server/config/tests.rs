@@ -37,6 +37,23 @@ fn defaults_are_valid_and_loopback() {
 }
 
 #[test]
+fn a_removed_setting_in_a_file_names_the_upgrade_step() {
+    let refusal = refusal("downgrade_to = \"\"");
+    assert!(refusal.contains("First remove it"), "{refusal}");
+}
+
+#[test]
+fn a_removed_flag_names_the_upgrade_step() {
+    let command = Flags::augment_args(Command::new("xcron"));
+
+    let refusal = command
+        .try_get_matches_from(["xcron", "--downgrade-to", "1"])
+        .expect_err("removed")
+        .to_string();
+    assert!(refusal.contains("First remove it"), "{refusal}");
+}
+
+#[test]
 fn every_key_is_a_flag_and_a_variable_of_the_same_name() {
     let command = Flags::augment_args(Command::new("xcron"));
     let keys: Vec<String> = values::values(&Config::default())
@@ -44,7 +61,8 @@ fn every_key_is_a_flag_and_a_variable_of_the_same_name() {
         .map(|(key, _)| key)
         .collect();
     let mut settings = 0;
-    for argument in command.get_arguments().filter(|argument| argument.get_id() != "config") {
+    let visible = command.get_arguments().filter(|argument| !argument.is_hide_set());
+    for argument in visible.filter(|argument| argument.get_id() != "config") {
         let key = argument.get_id().as_str();
         assert!(keys.iter().any(|known| known == key), "{key} is no key of the file");
         assert_eq!(argument.get_long().map(|long| format!("--{long}")), Some(flag(key)));

@@ -112,7 +112,7 @@ async fn code_0_delete() {
     let seen = tasks.seen.clone();
     let (app, _readiness) = app_with(tasks);
     let answer = post(&app, "deleteTask", r#"{"task_id":"t-1","other":[]}"#).await;
-    assert_eq!((answer.code(), answer.json().get("data")), (0, None));
+    assert_eq!((answer.code(), &answer.json()["data"]), (0, &json!({"fired": "maybe"})));
     assert_eq!(seen.written.lock()[0].id, id("t-1"));
     assert_eq!(seen.answered(), [r#"{call="deleteTask",code="0"} 1"#]);
 }

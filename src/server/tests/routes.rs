@@ -15,7 +15,7 @@ async fn the_envelope_has_its_fields_and_a_fresh_uuid() {
     let deleted = post(&app, "deleteTask", r#"{"task_id":"t"}"#).await;
     assert_eq!(keys(&created.json()), ["code", "data", "uuid"]);
     assert_eq!(keys(&refused.json()), ["code", "message", "uuid"]);
-    assert_eq!(keys(&deleted.json()), ["code", "uuid"]);
+    assert_eq!(keys(&deleted.json()), ["code", "data", "uuid"]);
     // The order of the fields is the one of the original API.
     let (head, uuid) = (
         r#"{"uuid":""#,

@@ -327,13 +327,18 @@ async fn a_patch_changes_only_its_fields() {
 #[tokio::test]
 async fn a_repeated_delete_succeeds() {
     let delete = async |tasks| call(tasks, Method::DELETE, "/t-1", None, "").await;
-    let deleted = (StatusCode::OK, json!({"deleted": true}));
     let answer = delete(has(stored())).await;
-    assert_eq!((answer.status, answer.json()), deleted);
+    assert_eq!(
+        (answer.status, answer.json()),
+        (StatusCode::OK, json!({"deleted": true, "fired": "maybe"}))
+    );
     let mut gone = stored();
     gone.state.life = Life::Deleted;
     let answer = delete(has(gone)).await;
-    assert_eq!((answer.status, answer.json()), deleted);
+    assert_eq!(
+        (answer.status, answer.json()),
+        (StatusCode::OK, json!({"deleted": true}))
+    );
     assert_eq!(
         told(&delete(FakeTasks::default()).await),
         (404, json!("task_not_found"))

@@ -77,7 +77,7 @@ async fn tasks(
             .and_then(|position| position.parse().ok())
             .ok_or_else(|| {
                 ApiError::malformed(format!(
-                    "invalid `cursor` {text:?}: follow the link of the previous page"
+                    "invalid `cursor` {text:?}: it is truncated, or belongs to another export"
                 ))
             })?,
     };

@@ -78,7 +78,7 @@ async fn another_version_is_refused() {
     let refusal = Rogue::present(&net, later).await.err();
     let versions = HelloRefusal::Version {
         own: (7, 9),
-        theirs: (2, 3),
+        theirs: (3, 3),
     };
     assert_eq!(refusal, Some(versions));
     two.counters.wait("version", 1).await;

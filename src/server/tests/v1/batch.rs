@@ -21,7 +21,7 @@ async fn an_array_has_a_result_for_each_item() {
     assert_eq!(results[0], json!({"index": 0, "status": 201, "id": "a", "revision": 1}));
     assert_eq!(
         results[1],
-        json!({"index": 1, "status": 200, "id": "t-1", "deleted": true})
+        json!({"index": 1, "status": 200, "id": "t-1", "deleted": true, "fired": "maybe"})
     );
     for (at, status, code) in [(2, 404, "task_not_found"), (3, 400, "malformed"), (4, 400, "malformed")] {
         let result = &results[at];
