@@ -77,6 +77,7 @@ run_steps() {
         done
         step 'rolling upgrade and downgrade' python3 -B tests/upgrade/roll.py "$released" "$built/xcron"
         step 'upgrade with public keys' python3 -B tests/upgrade/public_key.py "$released" "$built/xcron"
+        step 'a node that has not finished the previous upgrade' python3 -B tests/upgrade/outdated.py "$released" "$built/xcron"
         ;;
     chaos)
         XCRON=$built/xcron step 'faults under load' chaos

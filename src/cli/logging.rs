@@ -74,7 +74,7 @@ pub(super) fn check_targets(filter: &str) -> anyhow::Result<()> {
         if target.starts_with("xcron::") && !"xcron::spans".starts_with(target) {
             return Err(usage(format!(
                 "log.filter = {filter:?}: nothing is logged under {target}: name the module as log lines show it, \
-                 such as xcron_cluster::raft, or xcron for all modules"
+                 such as xcron_cluster::raft or xcron_server::http, or write xcron for all modules"
             )));
         }
     }

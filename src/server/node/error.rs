@@ -92,8 +92,11 @@ pub enum BootstrapError {
         path: PathBuf,
     },
     /// A running node has a release with which this one cannot share a cluster.
-    #[error(transparent)]
-    OutdatedPeer(#[from] OutdatedPeer),
+    #[error(
+        "{0}. Start this node with its former program first, so that only one node is down at a time. Or stop all \
+         nodes, and upgrade them together"
+    )]
+    OutdatedPeer(OutdatedPeer),
     /// The data directory is a copy, and the original node is running.
     #[error(
         "node {node:016x} is already running at {peer}: this data directory is a copy of that node's. To add a new \
@@ -112,5 +115,12 @@ impl BootstrapError {
             node,
             peer: duplicate.peer,
         }
+    }
+}
+
+// Not `#[from]`, which would print the cause a second time, as the error's source.
+impl From<OutdatedPeer> for BootstrapError {
+    fn from(peer: OutdatedPeer) -> Self {
+        Self::OutdatedPeer(peer)
     }
 }

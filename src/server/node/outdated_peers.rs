@@ -18,11 +18,13 @@ use xcron_types::id::NodeId;
 /// nodes, and shows a node as alive only after two heartbeats.
 const LIVENESS_WAIT: Duration = Duration::from_secs(3);
 
+/// A node that started this long before another has passed its own check, in milliseconds.
+const STARTUP_MS: u64 = 10_000;
+
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "Node {node:016x} at {address} runs xcron {version}, and has not finished the upgrade to {PREVIOUS_VERSION}. \
-     Upgrade it to {PREVIOUS_VERSION}, and restart it without `allow_downgrade` and `downgrade_to`; or stop all \
-     nodes, and upgrade them together"
+    "Node {node:016x} at {address} (xcron {version}) has not finished the upgrade to {PREVIOUS_VERSION}. Restart it \
+     with xcron {PREVIOUS_VERSION}, and without `allow_downgrade` and `downgrade_to`"
 )]
 pub struct OutdatedPeer {
     node: NodeId,
@@ -51,6 +53,15 @@ fn upgraded_peers(view: &ClusterView) -> impl Iterator<Item = &Member> {
         .filter(move |member| member.facts.node != view.me && Some(&member.facts.version) == own_version)
 }
 
+/// Whether an upgraded peer is part of the cluster, rather than starting together with this node.
+fn has_established_upgraded_peer(view: &ClusterView) -> bool {
+    let own_start_ms = view.members.get(&view.me).map_or(0, |me| me.incarnation);
+    upgraded_peers(view).any(|peer| {
+        let has_started_earlier = peer.facts.cluster.is_some() && peer.incarnation + STARTUP_MS <= own_start_ms;
+        has_started_earlier || !peer.facts.led.is_empty()
+    })
+}
+
 /// Fails if an outdated node is running, unless a node of this version already serves the cluster.
 pub(super) async fn refuse_to_join(view: watch::Receiver<Arc<ClusterView>>) -> Result<(), OutdatedPeer> {
     if !view.borrow().members.values().any(is_outdated) {
@@ -59,7 +70,7 @@ pub(super) async fn refuse_to_join(view: watch::Receiver<Arc<ClusterView>>) -> R
     tokio::time::sleep(LIVENESS_WAIT).await;
 
     let view = view.borrow();
-    if upgraded_peers(&view).any(|peer| peer.facts.ready) {
+    if has_established_upgraded_peer(&view) {
         return Ok(());
     }
     running_outdated_peers(&view).next().map_or(Ok(()), Err)
@@ -79,13 +90,14 @@ mod tests {
     use xcron_cluster::gossip::testing::view;
     use xcron_core::release::RELEASE;
 
-    /// Node 2 has this release. Nodes 1 and 3 have the given releases. All are alive and ready.
+    /// Node 2 has this release. Nodes 1 and 3 have the given releases. Node 2 has started last.
     fn cluster(first: u16, third: u16) -> ClusterView {
         let mut cluster = view(2, 1..=3);
         for (member, release) in cluster.members.values_mut().zip([first, RELEASE, third]) {
             member.facts.commands = release;
             member.facts.version = format!("0.{release}.0");
-            member.facts.ready = true;
+            member.facts.led.clear();
+            member.incarnation = if member.facts.node == 2 { STARTUP_MS } else { 0 };
         }
         cluster
     }
@@ -104,11 +116,7 @@ mod tests {
         let refusal = start_in(cluster(PREVIOUS, PREVIOUS - 1)).await.expect_err("outdated");
 
         assert_eq!(refusal.node, 3);
-        assert!(
-            refusal
-                .to_string()
-                .contains(&format!("Upgrade it to {PREVIOUS_VERSION}"))
-        );
+        assert!(refusal.to_string().contains(&format!("with xcron {PREVIOUS_VERSION}")));
     }
 
     #[tokio::test(start_paused = true)]
@@ -127,7 +135,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn two_nodes_that_start_together_both_refuse() {
         let mut cluster = cluster(RELEASE, PREVIOUS - 1);
-        cluster.members.get_mut(&1).expect("shown").facts.ready = false;
+        cluster.members.get_mut(&1).expect("shown").incarnation = STARTUP_MS;
 
         assert!(start_in(cluster).await.is_err());
     }
