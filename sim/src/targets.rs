@@ -63,7 +63,7 @@ pub enum Behaviour {
     Flaky,
     /// 503 with `Retry-After` at first, then 200.
     Busy,
-    /// The target wants no more callbacks, and answers 410 or [`LAST_STATUS`].
+    /// Fails most runs with 410, and sooner or later ends the task with [`LAST_STATUS`].
     Gone,
     /// 500 always.
     Broken,
@@ -484,8 +484,8 @@ impl Inner {
             Behaviour::Slow if self.dice.chance(150) => none(TIMEOUT, Answered::Unheard(200), NoAnswer::Timeout),
             Behaviour::Slow => status(ms(self.dice.within(500..4_000)), 200),
             Behaviour::Hang => none(TIMEOUT, Answered::Nothing, NoAnswer::Timeout),
-            // Not from the dice: both kinds of tasks are in every load.
-            Behaviour::Gone if attempt.due_ms.is_multiple_of(2) => status(quick, 410),
+            // Not from the dice: both responses are in every load, and a repeated attempt gets the same one.
+            Behaviour::Gone if !attempt.due_ms.is_multiple_of(7) => status(quick, 410),
             Behaviour::Gone => Plan {
                 answer: TargetAnswer::Status {
                     code: LAST_STATUS,

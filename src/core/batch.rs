@@ -166,9 +166,6 @@ pub fn readable(response: &[u8], claims_json: bool) -> Result<&[u8], BodyFault> 
 
 /// Adjusts the response to a batch so that it cannot end a task. One response covers many tasks, and must not end them
 /// all.
-///
-/// A receiver can normally end a task in two ways: with HTTP 410, or with an explicit instruction in its response,
-/// which is called its `wish`.
 pub fn without_end(answer: TargetAnswer, is_success: impl Fn(u16) -> bool) -> TargetAnswer {
     let ignoring_end = |wish| if wish == Wish::EndTask { Wish::Nothing } else { wish };
 

@@ -466,7 +466,7 @@ fn why(reason: Reason, language: Language) -> Phrase<'static> {
         Reason::WaitingForParent => language.t("{}: still waiting for a task that it needs."),
         Reason::Deleted => language.t("{}: cancelled because the task was deleted."),
         Reason::Updated => language.t("{}: cancelled because the task was replaced."),
-        Reason::Gone => language.t("{}: cancelled because the target ended the task (410 Gone)."),
+        Reason::Gone => language.t("{}: cancelled because the target ended the task."),
         Reason::Cancelled => language.t("{}: cancelled at a client's request."),
         Reason::Http(_) | Reason::None(_) | Reason::Rejected(_) => language.t("{}: ended by its last response."),
         Reason::JobSucceeded | Reason::JobFailed | Reason::JobTimeout | Reason::HeartbeatLost => {

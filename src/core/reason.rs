@@ -157,7 +157,8 @@ pub enum Reason {
     Http(u16),
     /// The target did not answer.
     None(NoAnswer),
-    /// The target answered 410: it wants no further fires of the task.
+    /// The run was cancelled because the target has ended the task. In a stored failure, it means that a 410 response
+    /// has ended the task. A new 410 is recorded as [`Self::Http`].
     Gone,
     /// The due time passed while no node could fire it.
     Misfire,
@@ -275,6 +276,7 @@ fn status_label(status: u16) -> &'static str {
         403 => "http_403",
         404 => "http_404",
         408 => "http_408",
+        410 => "http_410",
         429 => "http_429",
         500 => "http_500",
         502 => "http_502",
@@ -302,7 +304,7 @@ mod tests {
         assert_eq!(Reason::Http(599).name(), "http_599");
         assert_eq!(Reason::None(NoAnswer::ConnectTimeout).name(), "connect_timeout");
         let labels: BTreeSet<_> = (0..=u16::MAX).map(|status| Reason::Http(status).label()).collect();
-        assert_eq!(labels.len(), 14);
+        assert_eq!(labels.len(), 15);
     }
 
     #[test]

@@ -94,7 +94,6 @@ impl TargetAnswer {
     /// The reason that is stored and shown for this result.
     pub fn reason(&self) -> Reason {
         match self {
-            Self::Status { code: GONE, .. } => Reason::Gone,
             Self::Status { code, .. } => Reason::Http(*code),
             Self::None { kind } => Reason::None(*kind),
             Self::Rejected { code, .. } => Reason::Rejected(*code),
@@ -234,14 +233,14 @@ impl RetryPolicy {
                     Wish::EndFire | Wish::Nothing => AttemptResult::Delivered,
                 };
             }
-            TargetAnswer::Status { code: GONE, .. }
-            | TargetAnswer::Status {
+            TargetAnswer::Status {
                 wish: Wish::EndTask, ..
             }
             | TargetAnswer::Rejected {
                 wish: Wish::EndTask, ..
             } => return AttemptResult::Stop,
-            TargetAnswer::Status {
+            TargetAnswer::Status { code: GONE, .. }
+            | TargetAnswer::Status {
                 wish: Wish::EndFire, ..
             }
             | TargetAnswer::Rejected {
@@ -349,8 +348,8 @@ mod tests {
         let policy = RetryPolicy::default();
         let decide = |attempt, answer| policy.decide(tried(attempt), &answer, NOW, 0);
         assert_eq!(decide(1, status(204)), AttemptResult::Delivered);
-        assert_eq!(decide(1, status(410)), AttemptResult::Stop);
-        assert_eq!(decide(3, status(410)), AttemptResult::Stop);
+        assert_eq!(decide(1, status(410)), AttemptResult::Failed);
+        assert_eq!(decide(3, status(410)), AttemptResult::Failed);
         assert_eq!(decide(6, status(500)), AttemptResult::Failed);
         assert_eq!(
             decide(
@@ -385,6 +384,7 @@ mod tests {
         assert_eq!(decide(503, Wish::EndFire), AttemptResult::Failed);
         assert_eq!(decide(200, Wish::EndFire), AttemptResult::Delivered);
         assert_eq!(decide(503, Wish::EndTask), AttemptResult::Stop);
+        assert_eq!(decide(410, Wish::EndTask), AttemptResult::Stop);
         assert_eq!(decide(200, Wish::EndTask), AttemptResult::DeliveredLast);
     }
 

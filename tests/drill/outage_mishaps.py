@@ -201,20 +201,14 @@ def maintenance_page_asks_for_an_hour(scene: OnTestClock) -> None:
 def deploy_returns_410(scene: OnTestClock) -> None:
     receiver = scene.add_jobs({"sync": "--every 5m", "cleanup": "--every 10m"})
     receiver.reply = Reply(410)
-    scene.pass_time(10)
-    receiver.repair()
     scene.pass_time(15)
     scene.hears("sync", "cleanup")
-    scene.pass_time(30)
-    require(
-        "all clear" not in "".join(scene.chat.messages),
-        "the jobs have ended, but the chat says all clear",
-    )
 
-    scene.type_command("Run:")
+    # The schedules go on by themselves. Only the failed runs need a person.
+    receiver.repair()
     scene.require_jobs_run(receiver, 2, minutes=11)
-    # A retry of the failed runs would pass the first check.
-    scene.require_jobs_run(receiver, 2, minutes=11)
+    scene.hears("To retry all of it now:")
+    scene.type_command(RETRY_ALL)
 
 
 def shop_is_down_for_four_days(scene: OnTestClock) -> None:

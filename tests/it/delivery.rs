@@ -287,7 +287,7 @@ async fn odd_target() -> SocketAddr {
                 // Each connection takes one request only.
                 let answer: &[u8] = match id.as_str() {
                     "http_503" => b"HTTP/1.1 503 Busy\r\nconnection: close\r\ncontent-length: 0\r\n\r\n",
-                    "gone" => b"HTTP/1.1 410 Gone\r\nconnection: close\r\ncontent-length: 0\r\n\r\n",
+                    "http_410" => b"HTTP/1.1 410 Gone\r\nconnection: close\r\ncontent-length: 0\r\n\r\n",
                     "bad_answer" => b"220 mail.example ESMTP\r\n",
                     "timeout" => return tokio::time::sleep(PATIENCE).await,
                     // These connections are reset.
@@ -322,7 +322,7 @@ async fn every_failed_fire_has_a_reason_in_api_metrics_and_log() {
     let due = wall_secs() + 1;
     let cases = [
         ("http_503", format!("http://{target}/"), true),
-        ("gone", format!("http://{target}/"), true),
+        ("http_410", format!("http://{target}/"), true),
         ("bad_answer", format!("http://{target}/"), true),
         ("timeout", format!("http://{target}/"), true),
         ("reset", format!("http://{target}/"), true),

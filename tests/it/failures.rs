@@ -225,12 +225,29 @@ async fn a_malformed_claim_wins_nothing_and_names_the_cause() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_410_that_ends_a_recurring_task_alerts_at_once() {
+async fn a_410_fails_its_run_and_the_schedule_goes_on() {
+    for schedule in [daily(), json!({"every": "1d", "fixed_delay": true})] {
+        let setup = Setup::new().await;
+        setup.task("t", schedule, "/withdrawn/").await;
+        setup.advance("25h");
+        setup.types("check", 0, "open failures: t");
+
+        let failed = setup.sink.count();
+        setup.sink.release();
+        setup.advance("2d");
+        assert_eq!(setup.sink.count(), failed + 2);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_410_does_not_end_the_schedule_of_a_job() {
     let setup = Setup::new().await;
-    setup.alert(json!({"failed": {"after": 3}})).await;
-    setup.task("clearing", daily(), "/gone/").await;
-    setup.advance("2h");
-    setup.is_told("clearing failed").await;
+    let callback = json!({"url": setup.sink.url("/gone/"), "completion": {"timeout": "1h"}});
+    let task = json!({"schedule": daily(), "callback": callback});
+    setup.put("tasks/t", task).await;
+
+    setup.advance("3d");
+    assert_eq!(setup.sink.count(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread")]

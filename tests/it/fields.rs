@@ -246,7 +246,7 @@ async fn days_and_anchors_choose_the_due_times(client: &mut Client, address: Soc
 /// 410, `webhook-delivery`, `delivery` and `callback.timeout`. Each of these tasks has retries left.
 async fn a_fire_ends_without_a_retry(client: &mut Client, address: SocketAddr, all: &All) {
     let cases = [
-        ("gone/410", json!({"every": "1s"}), "at_least_once", "gone"),
+        ("gone/410", json!({"after": "0s"}), "at_least_once", "http_410"),
         ("abort/500", json!({"after": "0s"}), "at_least_once", "http_500"),
         ("once/503", json!({"after": "0s"}), "at_most_once", "http_503"),
         ("silent/200", json!({"after": "0s"}), "at_most_once", "timeout"),

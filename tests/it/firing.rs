@@ -9,7 +9,8 @@ use hyper::Method;
 use serde_json::json;
 
 use crate::clock::WrongClock;
-use crate::harness::client::{CallResult, Client, count, one_shot};
+use crate::failures::Setup;
+use crate::harness::client::{CallResult, Client, count, one_shot, periodic};
 use crate::harness::node::Place;
 use crate::harness::oracle::Oracle;
 use crate::harness::sink::Sink;
@@ -131,7 +132,7 @@ async fn a_failed_attempt_is_tried_again_as_the_same_fire() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn status_410_ends_the_task_without_another_attempt() {
+async fn status_410_fails_a_timer_without_another_attempt() {
     let (place, sink) = (Place::new(), Sink::start().await);
     let node = place.node().set("retry.first_delay_ms", 50).start().await;
     let mut client = node.client();
@@ -146,6 +147,16 @@ async fn status_410_ends_the_task_without_another_attempt() {
     tokio::time::sleep(SETTLING).await;
     assert_eq!(sink.of("gone").len(), 1);
     assert_eq!(client.run_count("gone").await, 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn status_410_does_not_end_a_periodic_task() {
+    let setup = Setup::new().await;
+    let task = periodic("t", "0 * * * *", &setup.sink.url("/gone"), "{}");
+    client_of(&setup.node).create(task).await.done();
+
+    setup.advance("190m");
+    assert_eq!(setup.sink.count(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -208,11 +208,11 @@ impl<'a> Facts<'a> {
         self.asked(cancels).any(|op| op.from_us <= to_us && !is_over(op))
     }
 
-    /// Whether a target may have ended the task by this time, with status 410 or by a header.
+    /// Whether a target may have ended the task by this time, which takes a header.
     pub fn is_stopped_by(&self, us: u64) -> bool {
-        let gone = |attempt: &&&Attempt| matches!(attempt.answered, Answered::Status(410 | LAST_STATUS));
+        let is_last = |attempt: &&&Attempt| attempt.answered == Answered::Status(LAST_STATUS);
         let all = self.attempts.iter().chain(&self.replays);
-        all.filter(gone).any(|attempt| attempt.at_us <= us)
+        all.filter(is_last).any(|attempt| attempt.at_us <= us)
     }
 
     /// The attempts for each due time and content.

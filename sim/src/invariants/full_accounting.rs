@@ -92,7 +92,7 @@ fn given_up(run: &Run<'_>, facts: &Facts<'_>, state: &TaskState) -> Option<Strin
     let may_be_once = facts.contents().iter().any(|task| task.at_most_once);
     let is_wrong = |outcome: &&Outcome| {
         let is_begun = may_be_once && outcome.is_sent;
-        let is_failed = outcome.verdict == Verdict::Failed && outcome.reason != Reason::Gone;
+        let is_failed = outcome.verdict == Verdict::Failed && outcome.reason != Reason::Http(410);
         let is_job = ["job_failed", "job_timeout", "heartbeat_lost"].contains(&&*outcome.reason.name());
         let is_begun = is_begun || is_job && facts.completion().is_some_and(|completion| !completion.may_rerun);
         // An earlier execution has done the work after all.

@@ -151,8 +151,11 @@ fn may_be_passed_over(run: &Run<'_>, facts: &Facts<'_>, task: &Task, due_ms: u64
     let fires = facts.fires();
     let earlier = fires.iter().filter(|((earlier_ms, _), _)| *earlier_ms < due_ms);
     let is_open = |attempts: &[&Attempt]| {
-        let has_ended =
-            |attempt: &&&Attempt| is_heard_2xx(attempt) || attempt.attempt >= facts.attempts_max(run.history);
+        let has_ended = |attempt: &&&Attempt| {
+            is_heard_2xx(attempt)
+                || attempt.answered == Answered::Status(410)
+                || attempt.attempt >= facts.attempts_max(run.history)
+        };
         let ended = attempts.iter().find(has_ended);
         let until_us = match facts.completion() {
             // I34 checks that it comes in time.

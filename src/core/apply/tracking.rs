@@ -527,7 +527,7 @@ fn store_worker(tracked: &mut Tracked, worker: &Execution) {
 fn worker_status_after_job(worker: &Execution, reason: Reason, at_ms: u64) -> ExecutionStatus {
     match reason {
         Reason::HeartbeatLost => ExecutionStatus::Silent,
-        // The job was ended from outside, so its worker must stop. `Gone` means that an HTTP 410 has ended the task.
+        // The job was ended from outside, so its worker must stop. `Gone` means that the receiver has ended the task.
         Reason::JobTimeout | Reason::Cancelled | Reason::Updated | Reason::Gone | Reason::Deleted => {
             worker.stopping(at_ms)
         }

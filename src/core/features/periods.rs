@@ -33,7 +33,7 @@
 //!   operation only sets a timer, and the leader reviews the ledger before it sends anything (`periods/review.rs`).
 //! - **Pauses.** A period whose due time passes during a pause is listed as waiting, and can be run without `early`.
 //!   Otherwise a monthly statement would be invisible for a month.
-//! - **A 410 response** does not end the task. Otherwise a bank that has withdrawn one file would stop all later days.
+//! - **`xcron-stop`** does not end the task. Otherwise a bank that has withdrawn one file would stop all later days.
 //!
 //! Two concurrent writes can create a cycle of `needs`, whose tasks then wait and raise an alert.
 //!

@@ -158,7 +158,7 @@ pub enum BodyForm {
 pub struct Success(pub Vec<u16>);
 
 impl Success {
-    /// 410 ends the task, unless it is listed itself.
+    /// 410 is a success only if it is listed itself, not by its class.
     pub fn includes(&self, status: u16) -> bool {
         let class = status / 100;
         if self.0.is_empty() {

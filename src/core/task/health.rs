@@ -12,7 +12,7 @@ impl Outcome {
         // A call to the task's `on_result` URL has an outcome too, but only reports on another run.
         let is_notification = self.fire.trigger == Trigger::Result;
 
-        // A 410 Gone response ends the task and cancels its other runs. The run that got the response is what counts.
+        // A response that ends the task cancels its other runs. The run that got the response is what counts.
         let is_cancelled_by_gone = self.verdict == Verdict::Cancelled && self.reason == Reason::Gone;
 
         !is_notification && !is_cancelled_by_gone
@@ -42,7 +42,7 @@ impl TaskState {
 
     /// The health of a task that has finished or was deleted, which follows from how its last run ended.
     fn final_health(&self) -> Health {
-        // Ignore calls to `on_result`, and runs that were cancelled because another run got 410 Gone.
+        // Ignore calls to `on_result`, and runs that were cancelled because another run's response ended the task.
         let last_run = self
             .outcomes
             .iter()

@@ -35,7 +35,7 @@ impl FromIterator<Verdict> for Verdicts {
     }
 }
 
-/// The HTTP status by which a target ends its task.
+/// The HTTP status that fails a run without a retry.
 pub const GONE: u16 = 410;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]

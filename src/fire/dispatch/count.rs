@@ -89,11 +89,7 @@ impl Dispatcher {
         let lateness_ms = began_ms.saturating_sub(attempt.since_ms(&task.state, began_ms));
         parts.metrics.attempted(lateness_ms, attempt.attempt);
         parts.metrics.answers.inc(class(&ended.answer));
-        let reason = match ended.answer {
-            TargetAnswer::Status { code, .. } => Reason::Http(code),
-            TargetAnswer::None { kind } => Reason::None(kind),
-            TargetAnswer::Rejected { code, .. } => Reason::Rejected(code),
-        };
+        let reason = ended.answer.reason();
         let lateness_ms = (attempt.attempt == 1).then_some(lateness_ms);
         let mut recorder = self.0.recorder.lock();
         recorder.note_result(

@@ -18,9 +18,9 @@ use xcron_core::intent::passed;
 use xcron_core::op::calendar::Preconditions;
 use xcron_core::op::{AttemptResult, Claim, EncodedOps, FireRef, Op, Reply, Resume, Settle, Stamp};
 use xcron_core::reason::Reason;
-use xcron_core::retry::{TargetAnswer, Tried, Wish};
+use xcron_core::retry::{TargetAnswer, Tried};
 use xcron_core::secondary_index::Facet;
-use xcron_core::task::{FireKey, GONE, LiveFire, Outcome, TaskState, Trigger};
+use xcron_core::task::{FireKey, LiveFire, Outcome, TaskState, Trigger};
 use xcron_outbound::deliver::{LocalLimit, traceparent};
 use xcron_runtime::events::Event;
 use xcron_schedule::Timetable;
@@ -33,24 +33,6 @@ pub(super) const LOG_PAUSE: Duration = Duration::from_secs(10);
 
 /// Delay before a proposal is repeated.
 const PROPOSE_AGAIN_DELAY: Duration = Duration::from_millis(200);
-
-/// The reason to store for a response. A 410 counts as `gone` only if the status itself ends the task.
-fn recorded_reason(task: &LoadedTask, answer: TargetAnswer, is_delivered: bool) -> Reason {
-    let is_stop_requested = matches!(
-        answer,
-        TargetAnswer::Status {
-            wish: Wish::EndTask,
-            ..
-        }
-    );
-    match answer.reason() {
-        // The header `xcron-stop` shows that the end is intended, so the health report must not ask for a restart.
-        Reason::Gone if is_stop_requested && task.state.is_recurring() => Reason::Http(GONE),
-        // The task counts this status as a success, or it concerns a whole batch or only one period.
-        Reason::Gone if is_delivered || task.batch_max.is_some() || task.state.ledger.is_some() => Reason::Http(GONE),
-        reason => reason,
-    }
-}
 
 impl Dispatcher {
     /// The report of an attempt.
@@ -99,21 +81,17 @@ impl Dispatcher {
             AttemptResult::DeliveredLast if attempt.fire.trigger == Trigger::Result => AttemptResult::Delivered,
             decided => decided,
         };
-        let reason = recorded_reason(task, answer, is_delivered);
         let mut settle = Settle {
             result,
             is_sent,
             took_ms: Some(ended.took_ms),
-            ..report_of(fire, task, attempt, reason, at_ms)
+            ..report_of(fire, task, attempt, answer.reason(), at_ms)
         };
         let has_failed = matches!(result, AttemptResult::Failed | AttemptResult::Stop) || !task.state.failed.is_empty();
         // A task that a 410 has ended waits for a person, even after its failed run was retried.
         let awaits_resume = || {
-            (reason == Reason::Gone && task.state.is_recurring())
-                || matches!(
-                    gone::ending_run(&**group.store(), settle.of.key, &task.state),
-                    Ok(Some(_))
-                )
+            let ending_run = gone::ending_run(&**group.store(), settle.of.key, &task.state);
+            matches!(ending_run, Ok(Some(_)))
         };
         if (has_failed && keeps_failed(group)) || awaits_resume() {
             let expire_ms = at_ms.saturating_add(parts.failed_retention_ms);

@@ -56,7 +56,7 @@ fn callback(common_parameters: &[Value]) -> Value {
         "responses": {
             "2XX": {"description": "The run is delivered. `callback.success` can list other statuses.", "headers": response_headers},
             "202": {"description": "With `callback.completion`, the job is running. Otherwise like `2XX`.", "headers": response_headers},
-            "410": {"description": "The run has failed, and the task ends."},
+            "410": {"description": "The run has failed, and is not retried. The task goes on.", "headers": response_headers},
             "default": {"description": "The attempt is retried, honouring `Retry-After`.", "headers": response_headers},
         },
     }})
@@ -104,8 +104,8 @@ fn result_notification(common_parameters: &[Value], generator: &mut SchemaGenera
 ///
 /// Tasks with `callback.batch` send this request to their usual URL, instead of one request per run.
 ///
-/// The responses have no entry for 410. That status ends a task if it answers a single run, but a batch is retried as
-/// after any other error.
+/// The responses have no entry for 410. That status fails a single run for good, but a batch is retried as after any
+/// other error.
 #[inline]
 fn batched_callback(generator: &mut SchemaGenerator) -> Value {
     let run_count_header = BATCH_HEADERS[0];

@@ -8,7 +8,7 @@ named_enum! {
     pub enum Verdict {
         /// The target responded with a success status.
         Delivered = "delivered",
-        /// Every attempt failed, or the receiver refused further runs, as with a 410 response.
+        /// Every attempt failed, or the receiver refused further attempts, as with a 410 response.
         Failed = "failed",
         /// There was no attempt, or its result is unknown. The reason says which.
         Skipped = "skipped",

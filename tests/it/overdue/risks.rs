@@ -1,38 +1,12 @@
 //! Troubles that leave no overdue run behind, and the findings of a team beside a neighbour's backlog.
 
 use hyper::Method;
-use serde_json::{Value, json};
+use serde_json::json;
 
 use crate::failures::{Setup, daily};
 use crate::harness::eventually;
 
 const ENDED: &str = "Task t no longer runs";
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_task_that_a_410_has_ended_is_reported_until_it_is_resumed() {
-    for schedule in [daily(), json!({"every": "1d", "fixed_delay": true})] {
-        let setup = Setup::new().await;
-        setup.task("t", schedule, "/withdrawn/").await;
-        setup.advance("1d");
-        setup.types("check", 0, ENDED);
-
-        // The manual runs push the 410 out of the task's state, into the pages of its history.
-        setup.sink.release();
-        setup.types("task retry t --wait", 0, "delivered");
-        for _ in 0..6 {
-            setup.call(Method::POST, "/v1/tasks/t/run", Value::Null).await;
-            setup.advance("1d");
-        }
-        setup.advance("10d");
-        setup.types("check --strict --details", 1, "xcron task resume t");
-
-        let sent = setup.sink.count();
-        setup.types("task resume t", 0, "");
-        setup.advance("1d");
-        assert!(setup.sink.count() > sent);
-        setup.types("check --strict", 0, "no problems");
-    }
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_task_that_was_stopped_on_purpose_is_neither_reported_nor_resumed() {

@@ -24,6 +24,7 @@ for_each_fixture! {
         moved_runs_keep_their_ids_and_secrets,
         the_absent_node_is_remembered,
         only_another_room_hears_of_a_known_incident,
+        a_task_that_a_410_has_ended_is_resumed_after_manual_runs,
     }
     continuous_backup_of_b9174d4: from_continuous_backup("b9174d4/added-kill9") {
         the_responses_are_the_same,
@@ -238,6 +239,16 @@ async fn a_task_that_a_410_has_ended_is_resumed(cluster: Upgraded) {
     cluster.post("/v1/tasks/gone/resume", Value::Null).await;
     let task = cluster.get("/v1/tasks/gone").await;
     assert_eq!(task["next_due_at"], "2036-01-01T00:00:00.000Z");
+}
+
+/// The manual runs push the 410 out of the task's state, into the pages of its history.
+async fn a_task_that_a_410_has_ended_is_resumed_after_manual_runs(cluster: Upgraded) {
+    for runs in 1..=7 {
+        cluster.post("/v1/tasks/gone/run", Value::Null).await;
+        cluster.receiver.wait_for("gone", runs).await;
+    }
+
+    a_task_that_a_410_has_ended_is_resumed(cluster).await;
 }
 
 /// A client reads each task, changes a label, and writes the whole task back.

@@ -128,7 +128,7 @@ impl<V: View> Batch<'_, V> {
             key,
             outcome,
             is_sdk_timer_retry,
-            // HTTP 410 Gone ends a recurring task, so it alerts even if a rule waits for several failures.
+            // A logged 410 that has ended a recurring task alerts even if a rule waits for several failures.
             is_receiver_gone: self.must_report_http_410(outcome)?,
         };
 

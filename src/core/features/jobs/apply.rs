@@ -359,14 +359,14 @@ fn record_attempt_of_accepted_job(
             return Reply::Done;
         }
     } else {
-        // The job is over, but a response such as HTTP 410 Gone can still end the whole task.
+        // The job is over, but a response with `xcron-stop` can still end the whole task.
         end_task_if_receiver_asks(state, attempt, metrics);
     }
 
     if is_new_attempt { Reply::Done } else { Reply::Repeat }
 }
 
-/// Ends the task if the response to `attempt` asks for that, as HTTP 410 does. The attempt's own job keeps running.
+/// Ends the task if the response to `attempt` asks for that. The attempt's own job keeps running.
 fn end_task_if_receiver_asks(state: &mut TaskState, attempt: &Settle, metrics: &mut Tally) {
     let attempted_run = &attempt.of;
     let is_task_active = state.life == Life::Pending;

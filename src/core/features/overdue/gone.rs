@@ -1,5 +1,5 @@
-//! Recognises a recurring task whose receiver has ended it with HTTP 410. A bad deploy can do that by accident, and the
-//! task then has no work left that could become overdue.
+//! Recognises a stored recurring task that an HTTP 410 has ended. That may have been an accident, and the task has no
+//! work left that could become overdue. A new 410 fails only its run.
 //!
 //! The evidence is the task's history. Its open failure is no evidence, because a retry closes that without restarting
 //! the schedule.
