@@ -399,16 +399,14 @@ impl Create {
         if self.dry_run {
             return written::dry_run(show, api.sdk().tasks().create(&self.task()?)).await;
         }
+        // A task with a generated id can exist only because an earlier attempt of this request has created it.
+        let has_own_id = self.id.is_some();
         let response = api.sdk().tasks().create(&self.task()?).send().await?;
-        let id = &response.value.id;
-        if response.status != StatusCode::CREATED {
-            let message = format!("{id} already exists");
-            if show.is_interactive() {
-                return show.done(id, &response.body, &message);
-            }
-            // Scripts get the same standard output as the first time.
-            complain(&message);
+        if has_own_id && response.status != StatusCode::CREATED {
+            return written::report_existing(show, &response.value, &response.body);
         }
+
+        let id = &response.value.id;
         show.done(id, &response.body, &format!("created {id}"))?;
         written::report_next_run(api, show, id).await;
         written::report_notes(&response.body);

@@ -31,6 +31,7 @@ impl Client {
 
 impl Tasks<'_> {
     /// Creates a task. If an identical task has this id, the request succeeds with status 200 instead of 201.
+    /// If that task has finished, it does not run again, and [`TaskRevision::finished`] says how it ended.
     pub fn create(self, task: &TaskSpec) -> Request<TaskRevision> {
         self.client
             .scoped(Method::POST, "/v1/tasks")

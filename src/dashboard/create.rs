@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use askama::Template;
+use axum::http::StatusCode;
 
 use crate::definition::Difference;
 use crate::error::PageError;
@@ -136,8 +137,16 @@ async fn create_task(visit: &Visit, form: &Form) -> PageResult {
     // The form's JSON replaces the empty `TaskSpec` as the request's body.
     let json = form.to_json(visit)?;
     let request = visit.api.tasks().create(&TaskSpec::default()).json(json);
-    let task = visit.with_idempotency_key(request).await?;
-    Ok(redirect(&visit.task_url_with(&task.id, "?done=create")))
+    let response = visit.with_idempotency_key(request).send().await?;
+
+    let query = if response.status == StatusCode::CREATED {
+        "?done=create"
+    } else if response.value.finished.is_some() {
+        "?done=finished"
+    } else {
+        "?done=exists"
+    };
+    Ok(redirect(&visit.task_url_with(&response.value.id, query)))
 }
 
 /// Sets `id` in a JSON request body.

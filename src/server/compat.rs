@@ -10,7 +10,7 @@ use crate::auth::url_visibility::UrlVisibility;
 use crate::compat::envelope::{Data, Success};
 use crate::compat::request::{CreateBody, CreateRequest, in_seconds};
 use crate::compat::schema::{CreateTask, TaskIdBody};
-use crate::http::call::{random_id, show, write};
+use crate::http::call::{random_id, read_final_health, show, write};
 use crate::http::error::ErrorWording;
 use crate::http::{ApiError, Context, Incoming, Input, JsonBytes, Operation, Output, QueryFirst, Routes, Signature};
 use crate::openapi::ignored;
@@ -105,6 +105,7 @@ async fn create(
             if_unknown,
             ..WORDS
         };
+        let is_id_random = id.is_none();
         let id = id.map_or_else(|| random_id(&api, &namespace), |id| id.within(&namespace));
         match write(
             &api,
@@ -121,11 +122,16 @@ async fn create(
                 let message = format!("the task may already be stored: {}", error.message);
                 Err(ApiError::new(Code::Unknown, message))
             }
-            stored => stored.map(|_| id),
+            Err(error) => Err(error),
+            Ok(written) if written.is_new || is_id_random => Ok((id, None)),
+            Ok(_) => {
+                let finished = Box::pin(read_final_health(&api, context.timeout, &id)).await?;
+                Ok((id, finished))
+            }
         }
     };
     let envelope = match stored.await {
-        Ok(id) => Success::new(Some(Data::created(&id)), context.id).into_response(),
+        Ok((id, finished)) => Success::new(Some(Data::created(&id, finished)), context.id).into_response(),
         Err(error) => error.into_envelope(context.id),
     };
     Ok(CreateResponse { envelope, ignored })

@@ -13,6 +13,7 @@ use crate::harness::eventually;
 use crate::harness::node::{Node, Place};
 use crate::harness::sink::Sink;
 
+mod reused;
 mod undo;
 
 struct Fixture {

@@ -48,7 +48,7 @@ impl ArmingFlags {
             request = request.max_wait(max_wait);
         }
 
-        let response = request.raw().await?;
+        let response = request.send().await?;
         // Even `if_absent` succeeds for an existing task if this request is a repeat of the one that created it.
         let existed = response.status != StatusCode::CREATED;
         if !existed {
@@ -56,7 +56,7 @@ impl ArmingFlags {
         } else if self.restart {
             print_written(show, "restarted", id, &response.body)?;
         } else {
-            return print_already_exists(show, id, &response.body);
+            return written::report_existing(show, &response.value, &response.body);
         }
         written::report_next_run(api, show, id).await;
         Ok(())
@@ -69,20 +69,6 @@ fn print_written(show: Show, verb: &str, id: &str, response_body: &[u8]) -> anyh
     show.done(id, response_body, &format!("{verb} {id}"))?;
     written::report_notes(response_body);
     Ok(())
-}
-
-/// Reports that a create has changed nothing, because the same task already exists.
-fn print_already_exists(show: Show, id: &str, response_body: &[u8]) -> anyhow::Result<()> {
-    let remark = format!("{id} already exists");
-    let is_text_on_terminal = show.is_interactive();
-    if is_text_on_terminal {
-        return show.done(id, response_body, &remark);
-    }
-
-    // A script that repeats a create expects the same standard output as the first time: `created ID`. So the remark
-    // goes to standard error.
-    complain(&remark);
-    print_written(show, "created", id, response_body)
 }
 
 /// Deletes each task, and says whether its callback had been sent. If the output is piped, the remark about the

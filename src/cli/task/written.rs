@@ -15,6 +15,21 @@ pub(super) fn report_notes(body: &[u8]) {
     print_notes(&notes.unwrap_or_default());
 }
 
+/// Reports a create that has changed nothing, because the same task already exists.
+pub(super) fn report_existing(show: Show, task: &TaskRevision, response_body: &[u8]) -> anyhow::Result<()> {
+    let id = &task.id;
+    let Some(health) = task.finished else {
+        return show.done(id, response_body, &format!("{id} already exists"));
+    };
+
+    let message = format!("{id} has already finished ({health}) and does not run again: use a new id for a new run");
+    // A format such as `name` would not show it.
+    if !show.is_for_people() {
+        complain(&message);
+    }
+    show.done(id, response_body, &message)
+}
+
 /// Tells a person at a terminal when the task runs next, and in which zone. A script does not pay for this read.
 pub(super) async fn report_next_run(api: &Api, show: Show, id: &str) {
     if show.is_interactive() {

@@ -143,6 +143,9 @@ type Outcome struct {
 type WriteResult struct {
 	ID       string `json:"id"`
 	Revision int64  `json:"revision"`
+	// Finished is "succeeded", "failed" or "skipped" if the same task already exists and has finished, so that it does
+	// not run again. Otherwise it is empty.
+	Finished string `json:"finished"`
 	// Notes describe effects that the caller may not expect.
 	Notes []string `json:"notes"`
 }

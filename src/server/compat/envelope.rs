@@ -64,6 +64,10 @@ pub(super) struct OriginalDeletion {
 #[derive(Serialize, JsonSchema)]
 pub(super) struct OriginalTaskId<'a> {
     task_id: &'a str,
+    /// Present if the same task already exists and has finished, so that it does not run again: `succeeded`, `failed` or
+    /// `skipped`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    finished: Option<api::Health>,
 }
 
 #[derive(Serialize, JsonSchema)]
@@ -166,8 +170,11 @@ impl<'a> OriginalTask<'a> {
 }
 
 impl<'a> Data<'a> {
-    pub(super) fn created(id: &'a TaskId) -> Self {
-        Self::Created(OriginalTaskId { task_id: id.id() })
+    pub(super) fn created(id: &'a TaskId, finished: Option<api::Health>) -> Self {
+        Self::Created(OriginalTaskId {
+            task_id: id.id(),
+            finished,
+        })
     }
 
     pub(super) fn deleted(fired: Fired) -> Self {

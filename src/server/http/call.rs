@@ -11,11 +11,12 @@ use crate::http::error::{ApiError, ErrorWording, read_error};
 use xcron_cluster::peer::BoxFuture;
 use xcron_cluster::router::{CallResult, Consistency};
 use xcron_core::intent::{self, Intent, Written};
-use xcron_core::task::TaskView;
+use xcron_core::task::{Life, TaskState, TaskView};
 use xcron_fire::throttle::ITEMS_PER_CREATE;
 use xcron_runtime::entropy::Entropy;
 use xcron_types::id::{DEFAULT, Namespace, TaskId};
 use xcron_types::problem::Code;
+use xcron_types::v1::Health;
 
 pub(crate) use crate::http::context::within;
 
@@ -123,6 +124,30 @@ pub(crate) async fn write_with<'a>(
 
 fn is_create(intent: &Intent) -> bool {
     matches!(intent.bare(), Intent::Create(_) | Intent::Put(..) | Intent::Arm(..))
+}
+
+/// How the task ended, if it has finished.
+pub(crate) fn final_health(state: &TaskState) -> Option<Health> {
+    (state.life == Life::Finished).then(|| state.health())
+}
+
+/// Reads the [`final_health`] of a task that a create has found to exist already.
+///
+/// A failed read fails the create, which is safe to repeat. A plain success would suggest that the task is going to run.
+pub(crate) async fn read_final_health(
+    api: &ApiState,
+    limit: Option<Duration>,
+    id: &TaskId,
+) -> Result<Option<Health>, ApiError> {
+    if let Some(Ok(Some(state))) = within(limit, api.tasks.stored_state(id.clone())).await {
+        return Ok(final_health(&state));
+    }
+
+    let message = format!(
+        "the task {} already exists, but its status could not be read. It is safe to retry with that id",
+        id.id()
+    );
+    Err(ApiError::new(Code::Unknown, message))
 }
 
 /// Reads a task. `id_field` is the name of the id in the error text.

@@ -2,6 +2,7 @@
 //!
 //! The response starts at once, and has the results in the order of the items. `batch/input.rs` reads the items.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,6 +11,7 @@ use axum::body::{Body, HttpBody as _};
 use axum::extract::State;
 use axum::response::Response;
 use bytes::Bytes;
+use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt, stream};
 use hyper::header::{CONTENT_TYPE, HeaderMap};
 use hyper::{StatusCode, Version};
@@ -18,7 +20,7 @@ use crate::auth::audit::AuditedAction;
 use crate::auth::audit::recurring::{self, RecurringTrail};
 use crate::auth::audit::trail::{self, Trail};
 use crate::http::body::read_body;
-use crate::http::call::{random_id, random_key, slowed_down, throttle_creates, within};
+use crate::http::call::{random_id, random_key, read_final_health, slowed_down, throttle_creates, within};
 use crate::http::output::media_response;
 use crate::http::signature::{JSON, NDJSON};
 use crate::http::{
@@ -33,7 +35,7 @@ use xcron_core::form::read::BatchItem;
 use xcron_core::intent::{self, Condition, Intent, Written};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::limits::BATCH_REQUEST_BYTES_MAX;
-use xcron_types::v1::{self, BatchResponse, BatchResult};
+use xcron_types::v1::{self, BatchResponse, BatchResult, Health};
 
 use input::{Array, Input, Items, Lines};
 pub use places::BatchPlaces;
@@ -264,7 +266,8 @@ impl Batch {
                 BurstNote::prepare(&api, id, intent).into_warnings(&api, id).await,
             );
         }
-        let results = self.results(&api, &requests, (written, notes), refused);
+        let finished = read_finished(&api, left, &requests, &written).await;
+        let results = self.results(&api, &requests, (written, notes), finished, refused);
         Some((Ok(results.into()), self))
     }
 
@@ -381,20 +384,22 @@ impl Batch {
         api: &ApiState,
         requests: &[intent::Request],
         (written, (noted, mut notes)): (Vec<CallResult<Written>>, (usize, Vec<String>)),
+        mut finished: FinalHealths,
         refused: Vec<Option<ApiError>>,
     ) -> Vec<u8> {
         let mut json = Vec::with_capacity(refused.len() * 96);
-        let mut done = requests.iter().zip(written);
+        let mut done = requests.iter().zip(written).enumerate();
         // They are no longer unknown.
         drop(self.trail.as_ref().map(Trail::take_unlogged_actions));
         for refused in refused {
             if self.index > 0 {
                 json.extend(self.framing.separator.as_bytes());
             }
+            let mut final_health = None;
             let (id, result) = if let Some(error) = refused {
                 (None, Err(error))
             } else {
-                let (request, written) = done.next().expect("each item is refused or has a write");
+                let (position, (request, written)) = done.next().expect("each item is refused or has a write");
                 let is_named_by_key = || self.key.is_some() && self.new_id(self.index) == request.id;
                 let named = |error| {
                     if is_named_by_key() {
@@ -403,7 +408,13 @@ impl Batch {
                         error
                     }
                 };
-                (Some(request), written.map_err(|failed| named(error(request, failed))))
+                let mut result = written.map_err(|failed| named(error(request, failed)));
+                match finished.remove(&position) {
+                    Some(Ok(health)) => final_health = health,
+                    Some(Err(error)) => result = Err(error),
+                    None => {}
+                }
+                (Some(request), result)
             };
             if let (Some(request), Err(error)) = (id, &result)
                 && matches!(request.intent, Intent::Create(_))
@@ -413,6 +424,7 @@ impl Batch {
             }
             let audited = trail::result(&result);
             let mut result = item_result(self.index, id, &result);
+            result.finished = final_health;
             if let Some(request) = id.filter(|_| result.problem.is_none()) {
                 result.notes = write_notes(api, &request.id, &request.intent);
             }
@@ -435,6 +447,25 @@ impl Batch {
         }
         json
     }
+}
+
+/// The results of [`read_final_health`], by the position of their requests.
+type FinalHealths = BTreeMap<usize, Result<Option<Health>, ApiError>>;
+
+/// Finds out which of the tasks that already existed have finished. Reads nothing for a new task.
+async fn read_finished(
+    api: &ApiState,
+    limit: Option<Duration>,
+    requests: &[intent::Request],
+    written: &[CallResult<Written>],
+) -> FinalHealths {
+    let mut reads = Vec::new();
+    for (position, (request, written)) in requests.iter().zip(written).enumerate() {
+        if matches!(request.intent, Intent::Create(_)) && matches!(written, Ok(Written { is_new: false, .. })) {
+            reads.push(async move { (position, read_final_health(api, limit, &request.id).await) });
+        }
+    }
+    join_all(reads).await.into_iter().collect()
 }
 
 /// `request` is `None` for an invalid item.

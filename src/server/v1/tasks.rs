@@ -30,7 +30,7 @@ use xcron_types::id::{Namespace, TaskId};
 use xcron_types::language::Language;
 use xcron_types::problem::Code;
 use xcron_types::tasks::{ReadQuery, WriteQuery};
-use xcron_types::v1::{TaskInfo, TaskPatch, TaskSpec};
+use xcron_types::v1::{Health, TaskInfo, TaskPatch, TaskSpec};
 
 mod arming;
 mod dry_run;
@@ -64,7 +64,8 @@ static CREATE: Operation = Operation {
     id: "postTask",
     summary: "Create a task",
     description: "With an `id` or an `Idempotency-Key`, the request is safe to retry: if the same task already exists, the \
-                  response is 200 and no second task is created.",
+                  response is 200 and no second task is created. If that task has finished, it does not run again, and \
+                  `finished` says how it ended.",
     problems: &[WRITES, DEFINITIONS, &[Code::IdTaken]],
     examples: &[
         r#"{"schedule":{"after":"5s"},"callback":{"url":"http://127.0.0.1:9000/"}}"#,
@@ -114,6 +115,7 @@ async fn create(
     }
 
     // With neither an id nor a key from the client, the id is random.
+    let is_id_random = stable_id.is_none();
     let id = stable_id.unwrap_or_else(|| random_id(&api, &namespace));
     let wording = error_wording_with_advice(verb_in_errors, format!("It is safe to retry with the id {}", id.id()));
     // Some notes need the definition, which the write consumes, so begin them now and finish them afterwards.
@@ -126,8 +128,13 @@ async fn create(
         Err(error) => return Err(error),
     };
 
+    let finished = if written.is_new || is_id_random {
+        None
+    } else {
+        Box::pin(call::read_final_health(&api, timeout, &id)).await?
+    };
     let note_texts = notes.complete_after_write(&api, timeout, &id, written.is_new).await;
-    Ok(response(&id, written, note_texts))
+    Ok(response(&id, written, finished, note_texts))
 }
 
 static GET: Operation = Operation {
@@ -365,6 +372,7 @@ async fn apply_edit(
     // mistakes now, because the write consumes `intent`.
     let mut notes = ResponseNotes::before_write(api, &id, &intent);
     let is_timer_restart = restarts_timer(&intent);
+    let is_create_only = previous::is_create_only(&intent);
     let patch = match intent.bare() {
         Intent::Patch(patch, _) => Some(patch.clone()),
         _ => None,
@@ -407,8 +415,14 @@ async fn apply_edit(
         notes.add_missing(notes_on_runs);
     }
 
+    let finished = match &before {
+        _ if written.is_new => None,
+        Some(before) if before.state.revision == written.revision => call::final_health(&before.state),
+        None if is_create_only => Box::pin(call::read_final_health(api, timeout, &id)).await?,
+        _ => None,
+    };
     let note_texts = notes.complete_after_write(api, timeout, &id, written.is_new).await;
-    Ok(response(&id, written, note_texts))
+    Ok(response(&id, written, finished, note_texts))
 }
 
 /// Whether a write may have changed a task that existed before it.
@@ -560,12 +574,14 @@ fn revision_written_by(state: &TaskState, idempotency_key: u128) -> Option<u32> 
 fn response(
     id: &TaskId,
     Written { revision, is_new, .. }: Written,
+    finished: Option<Health>,
     notes: Vec<String>,
 ) -> WithEtag<Upserted<WriteResponse>> {
     let location = is_new.then(|| location("tasks", id.id(), id.namespace()));
     let body = WriteResponse {
         id: Some(id.id().to_owned()),
         revision: Some(revision),
+        finished,
         notes,
         ..WriteResponse::default()
     };

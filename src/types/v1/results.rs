@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::problem::Problem;
 use crate::tasks::Fired;
+use crate::v1::status::Health;
 
 /// A task's id and revision after a write.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -14,6 +15,10 @@ pub struct TaskRevision {
     pub id: String,
     /// The version of the task's definition, starting at 1.
     pub revision: u32,
+    /// Present if the same task already exists and has finished, so that it does not run again: `succeeded`, `failed` or
+    /// `skipped`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub finished: Option<Health>,
     /// Effects on runs that you may not expect, in sentences. Omitted if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
@@ -25,6 +30,7 @@ impl TaskRevision {
         Self {
             id,
             revision,
+            finished: None,
             notes: Vec::new(),
         }
     }
@@ -63,6 +69,10 @@ pub struct BatchResult {
     /// The task's revision, after a successful create.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub revision: Option<u32>,
+    /// Present if the same task already exists and has finished, so that it does not run again: `succeeded`, `failed` or
+    /// `skipped`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub finished: Option<Health>,
     /// `true` after a successful delete.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deleted: Option<bool>,

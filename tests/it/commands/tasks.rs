@@ -76,12 +76,12 @@ async fn show_prints_outcomes_as_text() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_repeated_create_succeeds_and_keeps_its_piped_output() {
+async fn a_repeated_create_succeeds_and_says_that_the_task_exists() {
     let xcron = Fixture::start().await;
     let create = format!("task create --id a --every 1h --to {TARGET}");
-    let created = |errors: &str| (0, "created a\n".to_owned(), errors.to_owned());
-    assert_eq!(xcron.user.types(&create), created(""));
-    assert_eq!(xcron.user.types(&create), created("a already exists\n"));
+    let printed = |output: &str| (0, output.to_owned(), String::new());
+    assert_eq!(xcron.user.types(&create), printed("created a\n"));
+    assert_eq!(xcron.user.types(&create), printed("a already exists\n"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,6 +1,7 @@
 """Shared requests, against a real node."""
 
 import asyncio
+import time
 
 import httpx
 import pytest
@@ -36,6 +37,16 @@ def test_each_call_has_its_own_result(together):
     created = together(lambda client: [client.create_task(id=name, **TASK) for name in ids])
     assert created == ([{"id": name, "revision": 1} for name in ids], 3)
     assert together(lambda client: map(client.delete_task, ids)) == ([{"deleted": True, "fired": "no"}] * 250, 3)
+
+
+def test_a_create_says_that_its_task_has_finished(together):
+    task = {**TASK, "schedule": {"after": "1ms"}, "callback": {"url": "http://127.0.0.1:9/"}, "retry": "none"}
+    together(lambda shared: [shared.create_task(id="a", **task)])
+    while together(lambda shared: [shared.get_task("a")])[0][0]["status"] != "finished":
+        time.sleep(0.05)
+
+    results, _ = together(lambda shared: [shared.create_task(id="a", **task), shared.create_task(id="b", **TASK)])
+    assert results == [{"id": "a", "revision": 1, "finished": "failed"}, {"id": "b", "revision": 1}]
 
 
 @pytest.mark.parametrize(("lost", "error"), [(0, xcron.RejectedError), (1, xcron.UnknownOutcomeError)])

@@ -68,7 +68,7 @@ export class Tasks {
     return this.#writeOrShare(task.id, (state) => this.#send("POST", "/v1/tasks", new Serialized(json), {}, state), {
       json,
       isDelete: false,
-      response: ({ id, revision, notes }) => (notes ? { id, revision, notes } : { id, revision }),
+      response: ({ id, revision, finished, notes }) => ({ id, revision, ...(finished && { finished }), ...(notes && { notes }) }),
     });
   }
 

@@ -39,6 +39,14 @@ test.for([
   expect(sent).toHaveLength(batches);
 });
 
+test("a create says that its task has finished", async () => {
+  const { tasks } = sharing();
+  const once = { id: "a", schedule: { after: "1ms" }, callback: { url: "http://127.0.0.1:9/" }, retry: { max_attempts: 1 } };
+  await tasks.create(once);
+  await expect.poll(async () => (await tasks.get("a")).status, { timeout: 30_000 }).toBe("finished");
+  expect(await tasks.create(once)).toEqual({ id: "a", revision: 1, finished: "failed" });
+});
+
 test("a wrong call fails alone", async () => {
   const { tasks } = sharing();
   const results = await Promise.allSettled([tasks.delete("none"), tasks.create(task("\ud800")), tasks.create(task("a"))]);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::ApiState;
-use crate::http::call::{random_key, read_if_exists, within};
+use crate::http::call::{final_health, random_key, read_if_exists, within};
 use crate::http::search::{COMPLEX_SCHEDULE_ADVICE, offload_if_slow, with_step_limit};
 use crate::http::{ApiError, Upserted, WithEtag};
 use crate::v1::directory;
@@ -264,6 +264,9 @@ async fn build_response(
     // A write that changes nothing keeps the revision.
     let is_edited = old.as_ref().is_some_and(|old| old.task.revision != view.state.revision);
     let is_task_changed = old.is_none() || is_edited;
+    if !is_task_changed {
+        body.finished = final_health(&view.state);
+    }
 
     // Add the effects on the task's unfinished runs, and on its periods: the days, weeks or months that runs process.
     let preview = effect_on_periods(api, &view, is_task_changed).await?;

@@ -11,14 +11,16 @@ pub(super) async fn read_and_write(
     mut request: Request,
     previous: &mut Option<TaskView>,
 ) -> CallResult<Written> {
-    match condition_of_put(&mut request.intent).copied() {
-        Some(Condition::Absent | Condition::Unclaimed) => return api.tasks.write(request).await,
-        // A `PUT` that creates its task must not pay for a read, so try it as a create first.
-        Some(Condition::None) => match api.tasks.write(create_only(request.clone())).await {
+    if is_create_only(&request.intent) {
+        return api.tasks.write(request).await;
+    }
+
+    // A `PUT` that creates its task must not pay for a read, so try it as a create first.
+    if condition_of_put(&mut request.intent).copied() == Some(Condition::None) {
+        match api.tasks.write(create_only(request.clone())).await {
             Err(Failed::Rejected(Rejection::Exists { .. })) => {}
             result => return result,
-        },
-        _ => {}
+        }
     }
 
     match api.tasks.read(request.id.clone(), Consistency::Linearizable).await {
@@ -28,6 +30,14 @@ pub(super) async fn read_and_write(
         Err(Failed::Rejected(_) | Failed::Unknown) => {}
     }
     api.tasks.write(request).await
+}
+
+/// Whether the write is a `PUT` that must not replace a task.
+pub(super) fn is_create_only(intent: &Intent) -> bool {
+    let (Intent::Put(_, condition) | Intent::Arm(_, condition, _)) = intent.bare() else {
+        return false;
+    };
+    matches!(condition, Condition::Absent | Condition::Unclaimed)
 }
 
 fn create_only(mut put: Request) -> Request {

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 
 use xcron_types::ledgers::{LedgerEffect, LedgerPreview};
-use xcron_types::v1::{Fired, RenderedRequest, ScheduledRun, TaskDiff};
+use xcron_types::v1::{Fired, Health, RenderedRequest, ScheduledRun, TaskDiff};
 
 /// The response to a create, a replace or an update. A dry run has `text` and `next` instead of `revision`.
 ///
@@ -16,6 +16,10 @@ pub(super) struct WriteResponse {
     /// The task's revision. Absent in a dry run.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) revision: Option<u32>,
+    /// Present if the same task already exists and has finished, so that it does not run again: `succeeded`, `failed` or
+    /// `skipped`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) finished: Option<Health>,
     /// Dry run only: what the task would do, sentence by sentence.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) text: Option<Vec<String>>,

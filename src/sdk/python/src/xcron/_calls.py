@@ -92,7 +92,10 @@ def request(
 
 
 def create_task(*, idempotency_key: str | None = None, **task: Unpack[t.NewTask]) -> Call[TaskWritten]:
-    """Creates a task. It also succeeds if an identical task has this `id`."""
+    """Creates a task. It also succeeds if an identical task has this `id`.
+
+    If that task has finished, it does not run again, and the result's `finished` says how it ended.
+    """
     # Two kinds of create are never batched. One without an id needs its own idempotency key to be retried safely. One
     # with a period needs the response's notes, which batch results lack.
     is_item = task.get("id") and not task.get("period") and "delete" not in task

@@ -71,7 +71,7 @@ class Sharing:
         result = await self._enqueue(item) if len(item) <= ITEM_BYTES_MAX else Alone()
         if not isinstance(result, Alone):
             if result and not result.get("problem"):
-                fields = ("deleted", "fired") if is_delete else ("id", "revision", "notes")
+                fields = ("deleted", "fired") if is_delete else ("id", "revision", "finished", "notes")
                 return {name: result[name] for name in fields if name in result}
             result = self._after_problem(result and result["problem"], is_delete)
         # Reuse the encoded body, because the caller may have mutated its arguments meanwhile.

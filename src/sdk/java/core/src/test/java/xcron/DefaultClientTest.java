@@ -24,7 +24,7 @@ import org.junit.jupiter.api.Timeout;
 @Timeout(120)
 class DefaultClientTest {
     private static final Definition TASK = Definition.after(Duration.ofHours(1));
-    private static final Written WRITTEN = new Written("a", 1, null);
+    private static final Written WRITTEN = new Written("a", 1, null, null);
     private static final HttpHandler CREATED = respond(201, "{'id':'a','revision':1}");
 
     private final List<String> sent = new CopyOnWriteArrayList<>();

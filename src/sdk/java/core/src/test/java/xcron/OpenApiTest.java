@@ -44,7 +44,7 @@ class OpenApiTest {
 
     @Test
     void resultsHaveTheFieldsOfTheirSchemas() {
-        Map.of("WriteResponse", new Written("a", 1, null), "TaskDeleted", new Deleted("no"),
+        Map.of("WriteResponse", new Written("a", 1, null, "failed"), "TaskDeleted", new Deleted("no"),
                 "Problem", new Problem(400, "", "", "", ""))
                 .forEach((name, result) -> assertTrue(fits(Json.tree(result), schema(name)), name));
     }
