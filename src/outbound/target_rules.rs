@@ -8,9 +8,11 @@ use std::net::IpAddr;
 use std::str::FromStr;
 
 use ipnet::IpNet;
+use url::Host;
 
 use self::own::is_own;
 use xcron_core::address::{AddressKind, carried_in};
+use xcron_core::origin::origin_of;
 
 mod own;
 mod proxy;
@@ -51,16 +53,63 @@ enum Pattern {
 )]
 pub struct NotATarget(String);
 
+/// Why the settings block a URL whose host is an IP address, and how an operator can allow it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum BlockedAddress {
+    #[error("the port {0}, which is listed in fire.deny_targets. An operator can remove it there")]
+    DeniedPort(u16),
+    #[error("{0}, which is listed in fire.deny_targets. An operator can allow it in fire.allow_targets")]
+    Denied(IpAddr),
+    #[error(
+        "{0}, which is a private address or the node's own (fire.private_targets). An operator can allow it in \
+         fire.allow_targets"
+    )]
+    Private(IpAddr),
+}
+
 impl TargetRules {
+    /// Whether the settings block any target. Link-local addresses are blocked regardless.
+    pub fn is_restrictive(&self) -> bool {
+        !self.allows_private || !self.deny.0.is_empty()
+    }
+
+    /// Why the settings block `url`, if its host is an IP address. A host name is never reported, because its addresses
+    /// may change. Neither is a link-local address, which makes a URL invalid whatever the settings are.
+    pub fn blocked_address(&self, url: &str) -> Option<BlockedAddress> {
+        let origin = origin_of(url).ok()?;
+        let address: IpAddr = match origin.host()? {
+            Host::Ipv4(address) => address.into(),
+            Host::Ipv6(address) => address.into(),
+            Host::Domain(_) => return None,
+        };
+        let host = origin.host_str()?;
+        let port = origin.port_or_known_default()?;
+
+        if AddressKind::of(address) == AddressKind::Forbidden {
+            None
+        } else if !self.permits_port(port) {
+            Some(BlockedAddress::DeniedPort(port))
+        } else if self.permits(host, address) {
+            None
+        } else if self.denies(host, address) {
+            Some(BlockedAddress::Denied(address))
+        } else {
+            Some(BlockedAddress::Private(address))
+        }
+    }
+
     /// Whether a callback to this host, which has this address, may be sent.
     pub fn permits(&self, host: &str, address: IpAddr) -> bool {
         match AddressKind::of(address) {
             AddressKind::Forbidden => false,
             _ if self.allow.contains(host, address) => true,
-            _ if self.deny.contains(host, address) => false,
-            _ if carried_in(address).any(|carried| self.deny.contains(host, carried)) => false,
+            _ if self.denies(host, address) => false,
             kind => self.allows_private || (kind == AddressKind::Public && !is_own(address)),
         }
+    }
+
+    fn denies(&self, host: &str, address: IpAddr) -> bool {
+        self.deny.contains(host, address) || carried_in(address).any(|carried| self.deny.contains(host, carried))
     }
 
     /// Whether callbacks may go to this port.

@@ -10,6 +10,7 @@ use crate::auth::url_visibility::UrlVisibility;
 use crate::compat::envelope::{Data, Success};
 use crate::compat::request::{CreateBody, CreateRequest, in_seconds};
 use crate::compat::schema::{CreateTask, TaskIdBody};
+use crate::http::addresses::BlockedUrls;
 use crate::http::call::{random_id, read_final_health, show, write};
 use crate::http::error::ErrorWording;
 use crate::http::{ApiError, Context, Incoming, Input, JsonBytes, Operation, Output, QueryFirst, Routes, Signature};
@@ -107,16 +108,22 @@ async fn create(
         };
         let is_id_random = id.is_none();
         let id = id.map_or_else(|| random_id(&api, &namespace), |id| id.within(&namespace));
-        match write(
-            &api,
-            context.timeout,
-            None,
-            id.clone(),
-            Intent::Create(definition),
-            &words,
-        )
-        .await
-        {
+        let result = async {
+            if let Some(blocked) = BlockedUrls::of_callback(&api, &definition.callback) {
+                let stable_id = (!is_id_random).then_some(&id);
+                blocked.refuse_unless_stored(&api, context.timeout, stable_id).await?;
+            }
+            write(
+                &api,
+                context.timeout,
+                None,
+                id.clone(),
+                Intent::Create(definition),
+                &words,
+            )
+            .await
+        };
+        match result.await {
             // An earlier request may have stored the task in time.
             Err(error) if is_past && error.code == Code::Unavailable => {
                 let message = format!("the task may already be stored: {}", error.message);

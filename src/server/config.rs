@@ -27,7 +27,7 @@ use serde::{Deserialize, Serialize};
 
 use xcron_core::release::{PREVIOUS, RELEASE};
 use xcron_core::retry::{ATTEMPTS_MAX, DELAY_MS_MAX, RetryPolicy};
-use xcron_outbound::target_rules::{ProxyUrl, Targets};
+use xcron_outbound::target_rules::{ProxyUrl, TargetRules, Targets};
 use xcron_runtime::networks::Networks;
 use xcron_runtime::open_files::Shares;
 use xcron_types::id::GroupCount;
@@ -319,6 +319,14 @@ impl Config {
             PrivateTargets::Auto => !self.needs_token(),
             PrivateTargets::Allow => true,
             PrivateTargets::Deny => false,
+        }
+    }
+
+    pub(crate) fn target_rules(&self) -> TargetRules {
+        TargetRules {
+            allows_private: self.allows_private_targets(),
+            allow: self.fire.allow_targets.clone(),
+            deny: self.fire.deny_targets.clone(),
         }
     }
 

@@ -14,6 +14,7 @@ use xcron_core::secondary_index::{self, Facet};
 use xcron_core::target::Target;
 use xcron_core::task::{Life, Task};
 use xcron_outbound::deliver::Deliver;
+use xcron_outbound::target_rules::TargetRules;
 use xcron_runtime::metrics::Gauge;
 use xcron_storage::store::{Due, StoreError};
 use xcron_types::id::{GroupId, TaskId, TaskKey};
@@ -39,6 +40,8 @@ const RENEW_FILE: &str = "Renew the one in tls_cert_file";
 #[derive(Debug, Default)]
 pub struct Foresight {
     deliver: Option<Arc<dyn Deliver>>,
+    /// This node's rules for callback targets. `None` if its settings block nothing.
+    pub(crate) target_rules: Option<TargetRules>,
     /// Whether the node's certificate was created by `xcron setup`.
     is_set_up: bool,
     /// For each blocked callback target (scheme, host and port), one task that uses it and the target's host name.
@@ -134,9 +137,10 @@ pub(crate) fn blocked_text(host: &str, language: Language) -> String {
 }
 
 impl Foresight {
-    pub(crate) fn new(deliver: Arc<dyn Deliver>, is_set_up: bool) -> Self {
+    pub(crate) fn new(deliver: Arc<dyn Deliver>, target_rules: TargetRules, is_set_up: bool) -> Self {
         Self {
             deliver: Some(deliver),
+            target_rules: target_rules.is_restrictive().then_some(target_rules),
             is_set_up,
             blocked: Mutex::default(),
             clients: clients::ClientTroubles::default(),

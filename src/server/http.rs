@@ -15,6 +15,7 @@ pub(crate) use output::{
 pub(crate) use routes::{CountedByHandler, Routes};
 pub(crate) use signature::Signature;
 
+pub(crate) mod addresses;
 pub(crate) mod bodies;
 pub(crate) mod body;
 pub(crate) mod call;

@@ -22,8 +22,9 @@ const LISTS: [&str; 8] = [
 /// Returns the body of a success. Whatever is sent gets an answer, and never one that blames the node.
 fn ask(api: SocketAddr, line: &str, body: &[u8]) -> Option<String> {
     let mut stream = TcpStream::connect(api).expect("the node listens");
+    // The node blocks every address, so it stores only imported tasks.
     let head = format!(
-        "{line} HTTP/1.0\r\nhost: localhost\r\ncontent-length: {}\r\n\r\n",
+        "{line} HTTP/1.0\r\nhost: localhost\r\nxcron-import: true\r\ncontent-length: {}\r\n\r\n",
         body.len()
     );
     stream

@@ -257,7 +257,7 @@ async fn commands_speak_tls_with_a_token() {
     let own = ("XCRON_TOKEN", token.trim());
     let (code, made, error) = types(
         &node,
-        "task create --id a --after 1h --to http://127.0.0.1:9/",
+        "task create --id a --after 1h --to http://localhost:9/",
         &[trusting, own],
     );
     assert!(code == 0, "{made} {error}");

@@ -19,6 +19,8 @@ use crate::harness::node::{Node, Place};
 use crate::harness::sink::Sink;
 use crate::harness::{eventually, namespace, wall_ms, wall_secs};
 
+mod blocked;
+
 /// Clients that create at the same time.
 const CLIENTS: usize = 16;
 /// Timeout of an attempt in milliseconds, so that none ends during a test.

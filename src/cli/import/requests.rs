@@ -166,7 +166,10 @@ fn fitting(lengths: impl Iterator<Item = usize>) -> usize {
 async fn create_batch(client: &Client, tasks: &[(String, PlannedTask)]) -> anyhow::Result<Vec<BatchResult>> {
     let definitions: Vec<&str> = tasks.iter().map(|(_, task)| &*task.definition).collect();
     let batch = client.tasks().batch(&[]).json(format!("[{}]", definitions.join(",")));
-    let results = within(&tasks[0].1, batch).await.context(UNKNOWN_OUTCOME)?.results;
+    let results = within(&tasks[0].1, as_import(batch))
+        .await
+        .context(UNKNOWN_OUTCOME)?
+        .results;
     ensure!(
         results.len() == tasks.len(),
         "the node sent an incomplete response; import again"
@@ -285,11 +288,15 @@ async fn act(task: &PlannedTask, action: &str, request: Request<TaskRevision>) -
     }
 }
 
+/// Lets a task have an IP address that the node blocks, or exceed the limits that its release did not have.
+fn as_import<T>(request: Request<T>) -> Request<T> {
+    request.header("xcron-import", "true")
+}
+
 /// Sends a request that is safe to repeat, and repeats it while the cluster cannot take it. Unlike the client's own retries, this gives up
 /// at once when the node is unreachable.
 pub(super) async fn send<T>(request: Request<T>) -> anyhow::Result<Result<T, Problem>> {
-    // With it a task may exceed the limits that its release did not have.
-    let request = request.header("xcron-import", "true");
+    let request = as_import(request);
     let mut tries = 1;
     loop {
         let error = match request.clone().send().await {

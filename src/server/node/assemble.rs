@@ -172,8 +172,12 @@ fn compact_logs(groups: &Groups, space: Space, directory: &DirectoryFollower, wa
 }
 
 fn foresight<P>(config: &Config, world: &World<P>, groups: &Groups, watches: &mut JoinSet<()>) -> Arc<Foresight> {
-    let foresight = Arc::new(Foresight::new(world.deliver.clone(), config.is_set_up()));
-    if !config.allows_private_targets() || !config.fire.deny_targets.to_string().is_empty() {
+    let foresight = Arc::new(Foresight::new(
+        world.deliver.clone(),
+        config.target_rules(),
+        config.is_set_up(),
+    ));
+    if foresight.target_rules.is_some() {
         watches.spawn(
             foresight
                 .clone()

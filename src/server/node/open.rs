@@ -25,7 +25,6 @@ use xcron_cluster::net::TcpDial;
 use xcron_cluster::{format1, raft};
 use xcron_outbound::channels::NetworkMessenger;
 use xcron_outbound::deliver::{DeliverBuildError, DeliverOptions, HttpDeliver};
-use xcron_outbound::target_rules::TargetRules;
 use xcron_runtime::blocking::Threads;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::disk::{DISK_BYTES_MIN, Disk, DiskOf};
@@ -230,11 +229,7 @@ fn deliver_options(config: &Config) -> Result<DeliverOptions, DeliverBuildError>
         idle_per_target: (config.fire.in_flight_per_target_max as usize).min(IDLE_PER_TARGET_MAX),
         idle_total: config.files.idle as usize,
         lookups_max: config.fire.in_flight_max.min(config.files.in_flight) as usize,
-        targets: TargetRules {
-            allows_private: config.allows_private_targets(),
-            allow: config.fire.allow_targets.clone(),
-            deny: config.fire.deny_targets.clone(),
-        },
+        targets: config.target_rules(),
         extra_roots_pem: named(&config.fire.ca_file).map(read).transpose()?,
         credentials_file: named(&config.fire.credentials_file),
         proxy: config.fire.proxy.server()?,

@@ -19,6 +19,7 @@ use hyper::{StatusCode, Version};
 use crate::auth::audit::AuditedAction;
 use crate::auth::audit::recurring::{self, RecurringTrail};
 use crate::auth::audit::trail::{self, Trail};
+use crate::http::addresses::{BlockedUrls, IsImport};
 use crate::http::body::read_body;
 use crate::http::call::{random_id, random_key, read_final_health, slowed_down, throttle_creates, within};
 use crate::http::output::media_response;
@@ -101,6 +102,7 @@ struct Batch {
     namespace: Namespace,
     /// The client's idempotency key.
     key: Option<u128>,
+    is_import: bool,
     input: Input,
     framing: Framing,
     /// Number of the next item.
@@ -131,6 +133,7 @@ async fn batch(
     namespace: Namespace,
     _: NoConditions,
     IdempotencyKey(key): IdempotencyKey,
+    IsImport(is_import): IsImport,
     body: BatchBody,
 ) -> Result<Batch, ApiError> {
     let began = api.clock.monotonic();
@@ -145,6 +148,7 @@ async fn batch(
         has_given_up: false,
         namespace,
         key,
+        is_import,
         input,
         framing,
         index: 0,
@@ -242,9 +246,11 @@ impl Batch {
             }
         };
         let Items {
-            items,
+            mut items,
             reservation: _reservation,
         } = items;
+        let blocked = self.blocked_creates(&items);
+        refuse_blocked(&api, self.context.timeout, blocked, &mut items).await;
         let (requests, refused) = self.requests(items);
         if let Some(trail) = &self.trail {
             for request in &requests {
@@ -329,6 +335,25 @@ impl Batch {
         self.has_given_up =
             matches!(self.input, Input::Array(_)) && !written.is_empty() && written.iter().all(is_unavailable);
         written
+    }
+
+    /// The creates among `items` that have a blocked IP address.
+    fn blocked_creates(&self, items: &[Result<BatchItem, ApiError>]) -> Vec<BlockedCreate> {
+        let mut blocked = Vec::new();
+        if self.is_import {
+            return blocked;
+        }
+
+        for (position, item) in items.iter().enumerate() {
+            if let Ok(BatchItem::Create(id, definition)) = item
+                && let Some(urls) = BlockedUrls::of_callback(&self.api, &definition.callback)
+            {
+                let id_from_key = || self.key.map(|_| self.new_id(self.index + position as u64));
+                let id = id.clone().or_else(id_from_key);
+                blocked.push(BlockedCreate { position, id, urls });
+            }
+        }
+        blocked
     }
 
     /// The writes of the items, and for each item the error if it is none.
@@ -446,6 +471,33 @@ impl Batch {
             self.index += 1;
         }
         json
+    }
+}
+
+struct BlockedCreate {
+    /// The position among the items that are done together.
+    position: usize,
+    /// `None` if the task would get a random id.
+    id: Option<TaskId>,
+    urls: BlockedUrls,
+}
+
+/// Replaces each of the `blocked` items by its error, unless it repeats the URLs of a stored task.
+async fn refuse_blocked(
+    api: &ApiState,
+    limit: Option<Duration>,
+    blocked: Vec<BlockedCreate>,
+    items: &mut [Result<BatchItem, ApiError>],
+) {
+    let mut checks = Vec::new();
+    for BlockedCreate { position, id, urls } in blocked {
+        checks.push(async move { (position, urls.refuse_unless_stored(api, limit, id.as_ref()).await) });
+    }
+
+    for (position, result) in join_all(checks).await {
+        if let Err(error) = result {
+            items[position] = Err(error);
+        }
     }
 }
 

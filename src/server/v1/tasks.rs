@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use arming::PutMode;
 use axum::extract::State;
+use checks::CallbackChecks;
 use responses::{TaskDeleted, WriteResponse};
-use sizes::SizeLimits;
 
 use crate::auth::url_visibility::UrlVisibility;
+use crate::http::addresses::BlockedUrls;
 use crate::http::call::{self, random_id, random_key, write};
 use crate::http::{
     ApiError, Conditions, Context, DEFINITIONS, IdempotencyKey, IfMatch, Incoming, Input, Json, JsonBytes, Operation,
@@ -33,12 +34,12 @@ use xcron_types::tasks::{ReadQuery, WriteQuery};
 use xcron_types::v1::{Health, TaskInfo, TaskPatch, TaskSpec};
 
 mod arming;
+mod checks;
 mod dry_run;
 mod inspect;
 mod previous;
 mod responses;
 mod running;
-mod sizes;
 mod undelete;
 pub(super) mod view;
 
@@ -79,7 +80,7 @@ static CREATE: Operation = Operation {
 async fn create(
     State(api): Shared,
     options: WriteOptions,
-    sizes: SizeLimits,
+    checks: CallbackChecks,
     namespace: Namespace,
     body: JsonBytes<TaskSpec>,
 ) -> Result<WithEtag<Upserted<WriteResponse>>, ApiError> {
@@ -96,7 +97,7 @@ async fn create(
     // If the client chose no id, derive one from its idempotency key, so that a retry finds the same task.
     let is_id_from_key = client_id.is_none() && idempotency_key.is_some();
     let stable_id = client_id.or_else(|| idempotency_key.map(|key| id_from_key(key, &namespace)));
-    sizes
+    checks
         .check(&api, timeout, stable_id.as_ref(), &definition.callback)
         .await?;
 
@@ -179,7 +180,7 @@ async fn replace(
     Conditions(sent_condition): Conditions,
     EditOptions(mut options, open_runs_policy): EditOptions,
     put_mode: PutMode,
-    sizes: SizeLimits,
+    checks: CallbackChecks,
     body: Replacement,
     TaskInPath(id): TaskInPath,
 ) -> Result<WithEtag<Upserted<WriteResponse>>, ApiError> {
@@ -195,7 +196,7 @@ async fn replace(
 
     let (definition, kept_fields_note) = body.parse_keeping_unknown_fields(&api, &id).await?;
     api.jobs.require_public_url_for_job(&definition)?;
-    sizes
+    checks
         .check(&api, options.timeout, Some(&id), &definition.callback)
         .await?;
 
@@ -245,6 +246,9 @@ async fn update(
     api.jobs.require_public_url_for_patch(&patch)?;
     // The body can be large, so free it before waiting for the write.
     drop(body);
+    if let Some(blocked) = BlockedUrls::of_patch(&api, &patch) {
+        blocked.refuse_unless_stored(&api, options.timeout, Some(&id)).await?;
+    }
 
     let WithEtag(revision, response) =
         apply_edit(&api, options, open_runs_policy, id, Intent::Patch(patch, condition)).await?;

@@ -10,8 +10,8 @@ use crate::http::search::offload_if_slow;
 use crate::http::{ApiError, Context, DEFINITIONS, Json, JsonBytes, Operation, Query, TaskInPath, WRITES};
 use crate::v1::directory;
 use crate::v1::reads::failed_read_error;
+use crate::v1::tasks::checks::CallbackChecks;
 use crate::v1::tasks::dry_run::{WriteSimulation, simulated_request};
-use crate::v1::tasks::sizes::SizeLimits;
 use crate::v1::writes::error_wording;
 use crate::{ApiState, Shared};
 use xcron_cluster::router::Failed;
@@ -49,7 +49,7 @@ pub(super) async fn undelete(
     TaskInPath(id): TaskInPath,
     Query(query): Query<UndeleteQuery>,
     Query(write_options): Query<WriteQuery>,
-    sizes: SizeLimits,
+    checks: CallbackChecks,
     body: JsonBytes<TaskSpec>,
 ) -> Result<Json<Undeleted>, ApiError> {
     // A task id's namespace is already validated, so the default is never used.
@@ -67,10 +67,11 @@ pub(super) async fn undelete(
     };
 
     // Apply the same checks as for a new task: a long job needs a URL to report to, and the callback has size limits.
+    // Its address is not checked, because the task was stored before.
     api.jobs.require_public_url_for_job(&definition)?;
     let task_to_replace = None;
-    sizes
-        .check(&api, timeout, task_to_replace, &definition.callback)
+    checks
+        .check_size(&api, timeout, task_to_replace, &definition.callback)
         .await?;
 
     // The directory holds the cluster's settings, such as calendars, which the simulation below may need.

@@ -1,10 +1,11 @@
-//! Applies the callback size limits of `core/form/sizes.rs` when a task is created or replaced. A stored task that
-//! already exceeds the limits may stay oversized, and an imported task is exempt.
+//! Checks the callback of a task that is created or replaced: its size (`core/form/sizes.rs`), and its address
+//! (`http/addresses.rs`). A stored task may keep what it has, and an imported task is exempt.
 
 use std::time::Duration;
 
 use crate::ApiState;
 use crate::auth::access::Caller;
+use crate::http::addresses::{BlockedUrls, IsImport};
 use crate::http::{ApiError, Incoming, Input, Signature};
 use crate::v1::reads::read_task;
 use xcron_core::form::sizes;
@@ -12,35 +13,32 @@ use xcron_core::task::Callback;
 use xcron_types::id::TaskId;
 use xcron_types::problem::Code;
 
-const IMPORT: &str = "Xcron-Import";
-
-/// Enforces the callback size limits on a request, unless the request is an import.
+/// The checks of a callback, which an import may skip.
 #[derive(Clone, Copy)]
-pub(super) struct SizeLimits {
+pub(super) struct CallbackChecks {
     is_import: bool,
+    may_be_oversize: bool,
 }
 
-impl Input for SizeLimits {
+impl Input for CallbackChecks {
     fn describe(signature: &mut Signature) {
-        let description = "With `true`, the task comes from an export, and its `content_type` and headers may exceed the limits \
-                           for new tasks. Ignored for a token that is restricted to one namespace.";
-        signature.header(IMPORT, "^true$", description, "");
+        IsImport::describe(signature);
     }
 
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
-        // The import header lifts the size limits, so only callers with cluster-wide access may use it. Otherwise every
-        // team could lift its own limits.
-        let is_import = request.parts.headers.get(IMPORT).is_some_and(|value| value == "true")
-            && Caller::of(&request.parts.extensions).is_ok_and(|caller| caller.namespace.is_none());
-        Ok(Self { is_import })
+        let IsImport(is_import) = IsImport::extract(request).await?;
+        // Only callers with cluster-wide access may lift the size limits. Otherwise every team could lift its own.
+        let may_be_oversize =
+            is_import && Caller::of(&request.parts.extensions).is_ok_and(|caller| caller.namespace.is_none());
+        Ok(Self {
+            is_import,
+            may_be_oversize,
+        })
     }
 }
 
-impl SizeLimits {
-    /// Checks a callback against the size limits. `id` names the task that the write may replace, if any.
-    ///
-    /// A task that was stored before the limits existed may keep its size. So if the callback exceeds a limit, this
-    /// reads the stored task, and checks again with its callback as the allowance.
+impl CallbackChecks {
+    /// Checks a callback's address and size. `id` names the task that the write may repeat or replace, if any.
     pub(super) async fn check(
         self,
         api: &ApiState,
@@ -48,8 +46,27 @@ impl SizeLimits {
         id: Option<&TaskId>,
         callback: &Callback,
     ) -> Result<(), ApiError> {
+        if !self.is_import
+            && let Some(blocked) = BlockedUrls::of_callback(api, callback)
+        {
+            blocked.refuse_unless_stored(api, timeout, id).await?;
+        }
+        self.check_size(api, timeout, id, callback).await
+    }
+
+    /// Checks a callback against the size limits. `id` names the task that the write may replace, if any.
+    ///
+    /// A task that was stored before the limits existed may keep its size. So if the callback exceeds a limit, this
+    /// reads the stored task, and checks again with its callback as the allowance.
+    pub(super) async fn check_size(
+        self,
+        api: &ApiState,
+        timeout: Option<Duration>,
+        id: Option<&TaskId>,
+        callback: &Callback,
+    ) -> Result<(), ApiError> {
         // An export may contain tasks that are older than the limits, and importing it must not lose them.
-        if self.is_import {
+        if self.may_be_oversize {
             return Ok(());
         }
 
