@@ -5,6 +5,7 @@ pub mod bulk;
 pub mod calendar;
 pub mod callback;
 pub mod channel;
+pub mod defaults;
 pub mod details;
 pub(crate) mod error;
 mod fixed_delay;

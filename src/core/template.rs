@@ -6,10 +6,11 @@ mod placeholder;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
-use placeholder::{Name, Piece, Placeholder, Values, pieces};
+use placeholder::{Name, Piece, Placeholder, Values, has_known_name, pieces};
 
 use crate::features::periods::dates::period_of_run;
 use crate::form::error::DefinitionError;
@@ -33,8 +34,8 @@ enum EscapeContext {
     Markup,
 }
 
-/// Returns the callback with its placeholders replaced for one run. Invalid placeholders are left as they are; they can
-/// occur in stored secrets, which [`check`] cannot see.
+/// Returns the callback with its placeholders replaced for one run. Invalid placeholders are left as they are; they may
+/// be meant for the receiver, or be part of a stored secret.
 pub fn render(task: &Task, state: &TaskState, fire: FireKey) -> Callback {
     let values = values_of_run(task, state, fire);
     map_texts(&task.definition.callback, |_field, escaping, text| {
@@ -119,6 +120,42 @@ pub fn has_placeholder(text: &str) -> bool {
     text.contains("{{") && pieces(text).any(|piece| matches!(piece, Piece::Placeholder(_, Ok(_))))
 }
 
+/// The source texts of the callback's placeholders that have one of xcron's names.
+pub(crate) fn known_placeholders(callback: &Callback) -> BTreeSet<String> {
+    let mut known = BTreeSet::new();
+    for_each_placeholder(callback, |source| {
+        if has_known_name(source) {
+            known.insert(source.to_owned());
+        }
+    });
+    known
+}
+
+pub(crate) fn has_unknown(callback: &Callback) -> bool {
+    let mut has_unknown = false;
+    for_each_placeholder(callback, |source| has_unknown |= !has_known_name(source));
+    has_unknown
+}
+
+/// Visits the source text of each placeholder, valid or not.
+fn for_each_placeholder(callback: &Callback, mut visit: impl FnMut(&str)) {
+    // Most callbacks have no braces, and need not be copied.
+    let has_braces = callback.url.contains("{{")
+        || callback.headers.iter().any(|(_, value)| value.contains("{{"))
+        || String::from_utf8_lossy(&callback.body).contains("{{");
+    if !has_braces {
+        return;
+    }
+
+    for_each_text(callback, |_, _, text| {
+        for piece in pieces(text) {
+            if let Piece::Placeholder(source, _) = piece {
+                visit(source);
+            }
+        }
+    });
+}
+
 pub fn uses_last_success(callback: &Callback) -> bool {
     uses(callback, |placeholder| placeholder.name == Name::LastSuccess)
 }
@@ -171,14 +208,25 @@ fn for_each_text(callback: &Callback, mut visit: impl FnMut(&str, EscapeContext,
     });
 }
 
-/// Refuses placeholders that are unknown, or that this task cannot have.
+/// Like `check_placeholders`, with the error as it is reported to clients.
 pub fn check(definition: &Definition) -> Result<(), Invalid> {
     check_placeholders(definition).map_err(DefinitionError::into_invalid)
 }
 
-/// Checks a definition that has turned on placeholders with `callback.template`. Evaluates each with sample values, and
-/// refuses those that are unknown or that this task cannot have.
+/// Like [`check`], but refuses every unknown placeholder.
+pub(crate) fn check_strictly(definition: &Definition) -> Result<(), Invalid> {
+    let allows_unknown = false;
+    check_texts(definition, allows_unknown).map_err(DefinitionError::into_invalid)
+}
+
+/// Checks a definition whose placeholders are replaced. Evaluates each with sample values, and refuses those that this
+/// task cannot have. Unknown ones are refused too, except in a task that would be a template by default.
 pub(crate) fn check_placeholders(definition: &Definition) -> Result<(), DefinitionError> {
+    let allows_unknown = definition.schedule.is_periodic() && !known_placeholders(&definition.callback).is_empty();
+    check_texts(definition, allows_unknown)
+}
+
+fn check_texts(definition: &Definition, allows_unknown: bool) -> Result<(), DefinitionError> {
     let callback = &definition.callback;
 
     // A batch sends many tasks' runs in one request, so a placeholder would have no single value.
@@ -187,7 +235,7 @@ pub(crate) fn check_placeholders(definition: &Definition) -> Result<(), Definiti
         return Err(Invalid::new(Fault::BadTemplate, message).into());
     }
 
-    let mut checker = PlaceholderChecker::new(definition);
+    let mut checker = PlaceholderChecker::new(definition, allows_unknown);
     for_each_text(callback, |field, escaping, text| {
         checker.check_text(field, escaping, text);
     });
@@ -201,6 +249,7 @@ pub(crate) fn check_placeholders(definition: &Definition) -> Result<(), Definiti
 /// Checks the placeholders in the texts of one task's callback.
 struct PlaceholderChecker<'d> {
     definition: &'d Definition,
+    allows_unknown: bool,
     sample_values: Values<'static>,
     /// The number of placeholders found so far, which may be at most [`PLACEHOLDERS_MAX`].
     placeholder_count: usize,
@@ -208,9 +257,10 @@ struct PlaceholderChecker<'d> {
 }
 
 impl<'d> PlaceholderChecker<'d> {
-    fn new(definition: &'d Definition) -> Self {
+    fn new(definition: &'d Definition, allows_unknown: bool) -> Self {
         Self {
             definition,
+            allows_unknown,
             sample_values: sample_values(definition),
             placeholder_count: 0,
             first_error: None,
@@ -223,6 +273,9 @@ impl<'d> PlaceholderChecker<'d> {
             let Piece::Placeholder(source, parsed) = piece else {
                 continue;
             };
+            if self.allows_unknown && parsed.is_err() && !has_known_name(source) {
+                continue;
+            }
             self.placeholder_count += 1;
 
             let result = match parsed {

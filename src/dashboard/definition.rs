@@ -272,6 +272,8 @@ fn flags(path: &str, json: &str) -> Option<String> {
         Some(flag("success-if", &format!("{pointer}={}", values.join(","))))
     } else if path == "callback.completion.rerun" {
         Some(if json == "true" { " --job-rerun" } else { "" }.to_owned())
+    } else if path == "callback.template" && json == "false" {
+        Some(" --template=false".to_owned())
     } else if let ("callback.template" | "schedule.manual", Some((_, name))) = (path, path.split_once('.')) {
         Some(if json == "true" {
             format!(" --{name}")

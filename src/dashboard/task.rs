@@ -178,7 +178,7 @@ impl<'a> TaskDetails<'a> {
     }
 
     fn has_unfilled_placeholder(&self) -> bool {
-        self.task.definition.callback.template != Some(true) && self.definition.as_str().contains("{{due")
+        self.task.definition.callback.template.is_none() && self.definition.as_str().contains("{{due")
     }
 
     /// Formats `at` as a time of day in the task's own time zone. `None` if the task has no zone, or its offset equals

@@ -32,10 +32,10 @@ pub(crate) fn form(visit: &Visit, calendars: &[&str], is_new: bool) -> Form {
     ])
 }
 
-/// The first `{{…}}` in the form that the receiver would get as it is. A misspelled placeholder counts too, because the
-/// API checks placeholders only where it replaces them.
+/// The first `{{…}}` in the form that the receiver would get as it is, although the visitor has not asked for that.
 pub(crate) fn unfilled_placeholder(form: &Form) -> Option<&str> {
-    let literal_fields: &[&str] = if form.get("template").is_empty() {
+    let is_literal_by_default = matches!(form.get("kind"), "at" | "after") || !form.get("batch").is_empty();
+    let literal_fields: &[&str] = if is_literal_by_default && form.get("template").is_empty() {
         &["url", "headers", "body", "body_text", "result_url"]
     } else {
         &["result_url"]
@@ -266,10 +266,12 @@ fn request_option_fields(visit: &Visit) -> Vec<Field> {
             .help(visit.t("Turns on batch delivery.")),
         Field::new(
             "template",
-            Kind::Flag,
+            Kind::Choice,
             visit.t("Replace placeholders in the URL, headers and body"),
         )
-        .json_path("callback.template"),
+        .json_path("callback.template")
+        .unset_option(visit.t("Default"))
+        .always_and_never_options(visit),
         Field::new("body_text", Kind::LongText, visit.t("Text body, instead of JSON")).json_path("callback.body_text"),
         Field::new(
             "body_base64",

@@ -19,6 +19,7 @@ mod calendars;
 mod channels;
 mod clock;
 mod cluster;
+mod defaults;
 pub(crate) mod directory;
 mod events;
 mod explain;

@@ -132,7 +132,7 @@ test("a fixed delay is previewed and created with the form's defaults", async (c
 });
 
 test("a placeholder that will not be filled is saved only on request", async (context) => {
-  const page = await open(context, `/new?id=literal&kind=manual&url=${receiverUrl}&body_text={{due}}`);
+  const page = await open(context, `/new?id=literal&kind=after&value=1h&url=${receiverUrl}&body_text={{due}}`);
   await page.click("[value=create]");
   await page.click("#unfilled [value=create-anyway]");
 

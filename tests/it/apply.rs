@@ -329,7 +329,7 @@ fn spellings() -> Vec<(&'static str, Vec<Vec<Value>>)> {
             ),
         ),
         ("/callback/sign_with", rows(json!([[null], ["shop"]]))),
-        ("/callback/template", rows(json!([[null, false], [true]]))),
+        ("/callback/template", rows(json!([[null], [false], [true]]))),
     ]
 }
 
@@ -409,7 +409,7 @@ fn a_plan_refuses_what_exceeds_a_limit() {
 #[test]
 fn what_has_no_effect_gets_a_note() {
     let setup = Setup::new();
-    let text = "tasks:\n- {id: t, paused: true, flow: bnak, schedule: {every: 1h}, callback: {url: 'http://127.0.0.1:9/', body: ['{{due}}', +5]}}";
+    let text = "tasks:\n- {id: t, paused: true, flow: bnak, schedule: {at: 4102444800}, callback: {url: 'http://127.0.0.1:9/', body: ['{{due}}', +5]}}";
     let said = setup.ends("apply --yes", text, 0, "1 created");
     for note in ["sent as text", "flow bnak has no limits", "line 2: +5 is a number"] {
         assert!(said.contains(note), "{note}: {said}");

@@ -113,14 +113,15 @@ async fn a_patch_and_its_dry_run_name_the_new_zone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_patch_advises_an_anchor_only_where_one_is_allowed() {
+async fn a_patch_sets_an_anchor_only_where_one_is_allowed() {
     let shop = Shop::open().await;
     for is_fixed_delay in [false, true] {
         shop.put("t", json!({"schedule": {"every": "1h", "fixed_delay": is_fixed_delay}}))
             .await;
 
         let patch = json!({"schedule": {"every": "2h", "start_at": "2100-01-01T00:00:00Z"}});
-        let written = shop.send(Method::PATCH, "tasks/t", patch).await.to_string();
-        assert_eq!(written.contains("anchor"), !is_fixed_delay, "{written}");
+        shop.send(Method::PATCH, "tasks/t", patch).await;
+        let task = shop.send(Method::GET, "tasks/t", Value::Null).await;
+        assert_eq!(task["schedule"]["anchor"].is_null(), is_fixed_delay, "{task}");
     }
 }

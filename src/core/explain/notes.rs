@@ -34,8 +34,6 @@ pub fn notes(schedule: &Schedule, bounds: &Bounds, language: Language) -> Vec<St
     }
 
     for entry in schedule.entries() {
-        notes.extend(interval_start_note(entry, bounds, language));
-
         // Warn of syntax that other schedulers read differently.
         if let Schedule::Cron { expression, .. } = entry {
             notes.extend(other_meanings(expression, bounds.dialect, language));
@@ -58,25 +56,6 @@ pub fn notes(schedule: &Schedule, bounds: &Bounds, language: Language) -> Vec<St
     // Consecutive entries of the schedule can give the same warning.
     notes.dedup();
     notes
-}
-
-/// Warns if an interval has only one of `start_at` and `anchor`. Both are needed to begin at an exact time.
-fn interval_start_note(entry: &Schedule, bounds: &Bounds, language: Language) -> Option<String> {
-    let has_start = bounds.start_ms.is_some();
-    let note = match entry {
-        // A cron expression can be an interval too, such as `rate(1 hour)`.
-        Schedule::Cron { .. } if has_start && interval_ms(entry).is_some() => {
-            language.t("The interval counts from the task's creation, not from `start_at` as in EventBridge. To begin exactly then, use `every` with `anchor`.")
-        }
-        Schedule::Every { anchor_ms: None, .. } if has_start => {
-            language.t("The interval counts from the task's creation, not from `start_at`. To begin exactly then, set `anchor` to the same time.")
-        }
-        Schedule::Every { anchor_ms: Some(_), .. } if !has_start => {
-            language.t("`anchor` only aligns the runs, which begin at once. To begin at a later time, set `start_at` too.")
-        }
-        _ => return None,
-    };
-    Some(note.into())
 }
 
 /// Warns that a zone such as `Etc/GMT+2` is behind UTC, although its name suggests that it is ahead.
@@ -125,7 +104,8 @@ pub fn without_effect(task: &Definition, has_limits: impl FnOnce(&str) -> bool, 
     let header_values = callback.headers.iter().map(|(_, value)| value.as_str());
     let body = str::from_utf8(&callback.body).unwrap_or_default();
     let mut texts = header_values.chain([callback.url.as_str(), body]);
-    if !callback.is_template() && texts.any(has_placeholder) {
+    // A recurring task has literal placeholders only on purpose.
+    if !task.schedule.is_periodic() && !callback.is_template() && texts.any(has_placeholder) {
         notes.push(language.t("The callback has a placeholder, which is sent as text. To have it replaced, set `callback.template` (--template).").into());
     }
 

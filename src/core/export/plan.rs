@@ -6,6 +6,7 @@
 use serde_json::json;
 use serde_json::value::RawValue;
 
+use crate::export::plan::copy::without_new_defaults;
 use crate::export::plan::outline::{DefinitionOutline, PauseOutline, TouchOutline};
 use crate::export::{ReadLine, ReadState};
 use crate::form::merge::merge;
@@ -18,6 +19,7 @@ use xcron_types::json::Timestamp;
 use xcron_types::limits::{CONTENT_TYPE_BYTES_MAX, REQUEST_BYTES_MAX};
 use xcron_types::text::escaped_json;
 
+mod copy;
 mod outline;
 
 /// How to import a one-shot task whose due time has passed.
@@ -194,7 +196,7 @@ fn task_as_exported(line: &ReadLine<'_>, outline: &DefinitionOutline, now_ms: u6
     PlannedTask {
         id: outline.id.clone(),
         namespace: namespace.unwrap_or_else(|| Namespace::default().to_string()),
-        definition: definition(line),
+        definition: without_new_defaults(definition(line), now_ms),
         when_past: None,
         original: line.original.map(|raw| raw.get().to_owned()),
         touches: Vec::new(),

@@ -1,17 +1,20 @@
 //! Checks the definition of a task in a request, and converts it. Every route under `/v1` and every import goes through here.
 //!
 //! A patch is applied to the JSON of the stored definition, and the result is read like a new one. So a field has one reader, and
-//! the task as a whole is always valid.
+//! the task as a whole is always valid. The caller completes a whole definition with `defaults.rs`.
 
 use crate::features::periods::{self, form::PeriodFields, rule::PeriodRule};
 use crate::form::callback::{self, check_name};
+use crate::form::defaults;
 use crate::form::range::{duration_within, integer_within};
 use crate::form::{fixed_delay, json, outset, retry, schedule, show, sizes};
 use crate::task::{BodyForm, Callback, Definition, HistoryLimit, Misfire, MisfirePolicy, Overlap};
 use crate::template;
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::json::merge::merge;
-use xcron_types::json::{Fault, Invalid, JsonMembers, check_fields, from_members, malformed, must_be, parse};
+use xcron_types::json::{
+    Fault, Invalid, JsonMembers, check_fields, from_members, is_default, malformed, must_be, parse,
+};
 use xcron_types::limits::{HISTORY_FIRES_MAX, LABEL_CHARS_MAX, LABELS_MAX, NAME_CHARS_MAX, RETENTION_MS_MAX};
 use xcron_types::v1::{self as api, DeleteTask, TaskInfo, TaskPatch, TaskSpec};
 
@@ -98,7 +101,8 @@ pub fn replacement(bytes: &[u8], namespace: &str, now_ms: u64) -> Result<Definit
         return Err(malformed("`id` belongs in the path, not in the body").into());
     }
 
-    if task.progress.is_some() {
+    // An empty `progress` only marks the copy of a stored task, which an import may write in two steps.
+    if task.progress.as_ref().is_some_and(|progress| !is_default(progress)) {
         return Err(malformed("`progress` applies only to POST /v1/tasks").into());
     }
     let outset = outset::read(task.paused.value(), None)?;
@@ -191,6 +195,7 @@ pub fn patched(old: &Definition, patch: &str, now_ms: u64) -> Result<(Definition
         new.schedule.clone_from(&old.schedule);
         new.bounds.clone_from(&old.bounds);
     }
+    defaults::complete_patched(&mut new, old, patch, now_ms)?;
     Ok((new, has_schedule))
 }
 

@@ -6,6 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::features::periods::form::period_fields;
+use crate::form::defaults::has_literal_placeholders;
 use crate::form::handling::{show_completion, show_success_if};
 use crate::form::retry;
 use crate::task::PeriodRun;
@@ -49,6 +50,9 @@ pub fn spec(stored: &Definition, url: impl Fn(&str) -> Cow<'_, str>) -> Result<a
     shown.misfire = (*misfire != Misfire::default()).then(|| self::misfire(*misfire));
     shown.overlap = unless(*overlap, &Overlap::standard(kind.is_periodic())).map(Into::into);
     shown.callback = self::callback(callback, url)?;
+    if has_literal_placeholders(stored) {
+        shown.callback.template = Some(false);
+    }
     shown.retry = retry.map(retry::show);
     shown.delivery = Some((*delivery).into());
     shown.flow.clone_from(flow);

@@ -61,6 +61,7 @@ fn chosen_fields(definition: &Definition) -> Option<TaskSpec> {
     fields.delivery.take_if(|delivery| *delivery == Delivery::default());
     fields.schedule.timezone.take_if(|zone| zone == "UTC");
     fields.callback.body.take_if(|body| body.as_str() == "{}");
+    fields.callback.template.take_if(|is_on| !*is_on);
     Some(fields)
 }
 

@@ -87,6 +87,20 @@ fn first_piece(text: &str) -> (Piece<'_>, usize) {
     (Piece::Placeholder(source, parsed), source.len())
 }
 
+/// Whether the `source` of a placeholder has one of xcron's names, even if its offset or format is invalid. Others, such
+/// as `{{user}}` and `{{due-date}}`, may be meant for another template engine.
+pub(super) fn has_known_name(source: &str) -> bool {
+    let Some(text) = source.strip_prefix("{{").and_then(|rest| rest.strip_suffix("}}")) else {
+        return false;
+    };
+
+    let (name, rest) = text.split_at(text.find([':', '+', '-']).unwrap_or(text.len()));
+    let is_longer_name = rest
+        .strip_prefix(['+', '-'])
+        .is_some_and(|offset| !offset.starts_with(|c: char| c.is_ascii_digit()));
+    !is_longer_name && Placeholder::parse(name).is_ok()
+}
+
 impl<'t> Placeholder<'t> {
     /// Parses the text between the braces, such as `due-1d:%Y-%m-%d`.
     fn parse(text: &'t str) -> Result<Self, String> {

@@ -302,7 +302,8 @@ async fn preview(
         .count
         .and_then(|count| count.0.try_into().ok())
         .unwrap_or(DUES_SHOWN);
-    let (when, mut bounds) = form::schedule::from_spec(request.schedule, now_ms)?;
+    let (mut when, mut bounds) = form::schedule::from_spec(request.schedule, now_ms)?;
+    form::defaults::anchor_at_start(&mut when, &mut bounds, &[]);
     attach_calendar(&api, timeout, namespace.as_str(), &mut bounds).await?;
     let timetable = when
         .timetable(&bounds, seed, now_ms)

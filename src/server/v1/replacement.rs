@@ -1,6 +1,6 @@
 //! Reads the body of `PUT /v1/tasks/{id}`. Finds out which fields its client knows, so that the task keeps the others.
 //!
-//! The node that receives the request decides this, with one read of the task.
+//! The node that receives the request decides this, by reading the task.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -11,6 +11,7 @@ use crate::ApiState;
 use crate::http::{ApiError, Incoming, Input, JsonBytes, Signature, call};
 use crate::v1::writes::error_wording;
 use xcron_cluster::router::{Consistency, Failed};
+use xcron_core::form::defaults::Defaults;
 use xcron_core::form::read;
 use xcron_core::form::replace::{fields_to_keep, is_response_about, keeping};
 use xcron_core::task::Definition;
@@ -79,17 +80,21 @@ impl Replacement {
         let body = &*self.text();
         let kept_fields = fields_to_keep(body, &parsed, |field| self.client_knows(field));
 
-        if !kept_fields.is_empty()
+        let (mut definition, note) = if !kept_fields.is_empty()
             && let Some(stored) = read_stored_definition(api, self.timeout, id).await?
         {
             // Parse the body again, with the stored values of those fields filled in.
-            let (definition, note) = keeping(&kept_fields, body, &stored, id.namespace(), now_ms)?;
-            return Ok((definition, note));
-        }
+            keeping(&kept_fields, body, &stored, id.namespace(), now_ms)?
+        } else {
+            // There is nothing to keep, or the task does not exist yet.
+            (parsed.map_err(read::DefinitionError::into_invalid)?, None)
+        };
 
-        // There is nothing to keep, or the task does not exist yet.
-        let definition = parsed.map_err(read::DefinitionError::into_invalid)?;
-        Ok((definition, None))
+        if let Some(defaults) = Defaults::of(&definition, &self.json.bytes, now_ms) {
+            let stored = read_stored_definition(api, self.timeout, id).await?;
+            defaults.apply(&mut definition, stored.as_ref())?;
+        }
+        Ok((definition, note))
     }
 }
 

@@ -16,6 +16,7 @@ use crate::v1::writes::task_id;
 use crate::{ApiState, Shared};
 use xcron_core::directory::Directory;
 use xcron_core::flow::{governing_flow_keys, parts_of};
+use xcron_core::form::defaults::Defaults;
 use xcron_core::form::{details, read};
 use xcron_core::op::Skipped;
 use xcron_core::op::job::JobTicket;
@@ -332,7 +333,7 @@ async fn build_test_task(
     let id = task_id("id", requested_id.unwrap_or("test"), namespace)?;
 
     let now_ms = api.clock.wall_ms();
-    let mut definition = validate_as_task_definition(request, namespace, now_ms)?;
+    let (mut definition, defaults) = validate_as_task_definition(request, namespace, now_ms)?;
     api.jobs.require_public_url_for_job(&definition)?;
 
     let stored = if has_requested_id {
@@ -340,6 +341,10 @@ async fn build_test_task(
     } else {
         None
     };
+
+    if let Some(defaults) = defaults {
+        defaults.apply_to_callback(&mut definition, stored.as_ref().map(|view| &view.task.definition))?;
+    }
 
     // Responses mask secrets as `***`. If the client sends that mask back, use the stored value.
     let stored_callback = stored.as_ref().map(|view| &view.task.definition.callback);
@@ -360,14 +365,19 @@ fn validate_as_task_definition(
     request: TestCallRequest,
     namespace: &Namespace,
     now_ms: u64,
-) -> Result<Definition, Invalid> {
+) -> Result<(Definition, Option<Defaults>), Invalid> {
+    // Without a schedule, the callback may be that of a timer, whose placeholders are literal.
+    let has_schedule = request.schedule.is_some();
     let mut spec = TaskSpec::new(request.schedule.unwrap_or_else(Schedule::manual), request.callback);
     spec.flow = request.flow;
     spec.period = request.period;
 
     // `read::whole` validates a complete definition while parsing it, so the task has to go through JSON.
     let json = serde_json::to_vec(&spec).expect("a body that was read from JSON encodes");
-    read::whole(&json, namespace.as_str(), now_ms)
+    let definition = read::whole(&json, namespace.as_str(), now_ms)?;
+    let defaults =
+        Defaults::of(&definition, &json, now_ms).filter(|_| has_schedule || definition.callback.is_template());
+    Ok((definition, defaults))
 }
 
 /// Combines a temporary `definition` with the state of the `stored` task, or else with that of a task created now.

@@ -58,6 +58,7 @@ object! {
         /// `at_most_once`, `completion`, `period`, `success_if` or `template`.
         batch: Option<Batching> => BatchingPatch,
         /// Replace placeholders such as `{{due:%Y-%m-%d}}` in the body, the header values, and the URL's path and query.
+        /// Default: `true` for a recurring task without `batch`, where unknown placeholders stay as they are, and else `false`.
         template: Option<bool> => bool,
         /// The name of the secret that signs each request, following Standard Webhooks. `xcron secret` prints it. Default: unsigned.
         #[schemars(pattern(ID_PATTERN))]

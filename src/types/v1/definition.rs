@@ -47,7 +47,8 @@ object! {
             /// Create the task paused. `true` is short for `{}`.
             #[schemars(with = "Option<PauseRequest>")]
             paused: Patch<RawJson>,
-            /// The progress that an imported task had made in its previous cluster. Set by `xcron import`.
+            /// The progress that an imported task had made in its previous cluster. Set by `xcron import`. Such a
+            /// copy keeps its body and its due times, so `template` and `anchor` get no default.
             progress: Option<Progress>,
             /// If given, it must match the `namespace` query parameter.
             #[schemars(pattern(NAMESPACE_PATTERN))]

@@ -27,7 +27,8 @@ object! {
         /// Count `every` from the end of the previous run, instead of its due time. A patch that sets `every` without
         /// this field keeps the task's value, so send `false` to return to a fixed rate.
         fixed_delay: Option<bool>,
-        /// A time that the runs of `every` are aligned to. Default: when the task was created.
+        /// A time that the runs of `every` are aligned to. Default: `start_at`, or else when the task was created. It is
+        /// refused if the task would run before it.
         anchor: Option<ScheduleTime>,
         /// Run whenever one of these schedules is due, up to 8. Their times and intervals must be whole seconds.
         #[schemars(length(min = 1, max = SCHEDULES_MAX))]
@@ -129,7 +130,8 @@ object! {
         at: Option<ScheduleTime>,
         /// The interval between runs.
         every: Option<Duration>,
-        /// A time that the runs of `every` are aligned to. Default: when the task was created.
+        /// A time that the runs of `every` are aligned to. Default: the schedule's `start_at`, or else when the task was
+        /// created.
         anchor: Option<ScheduleTime>,
     }
 }

@@ -196,7 +196,8 @@ async fn the_form_warns_before_it_saves_a_placeholder_that_will_not_be_filled() 
     let mut browser = cluster.client(0).with_cookies("");
     let task = [
         ("id", "t"),
-        ("kind", "manual"),
+        ("kind", "after"),
+        ("value", "1h"),
         ("url", "http://127.0.0.1:9/"),
         ("do", "create"),
     ];

@@ -109,9 +109,13 @@ impl Settings {
             tasks.push((format!("once-{tick}"), one_shot));
         }
 
-        let (jobs, every) = if self.has_daily_jobs { (12, "24h") } else { (1, "20m") };
+        let (jobs, every, spacing) = if self.has_daily_jobs {
+            (12, "24h", HOUR / 2)
+        } else {
+            (1, "20m", HOUR / 6)
+        };
         for number in 1..=jobs {
-            let schedule = json!({"every": every, "anchor": due(number * HOUR / 2)});
+            let schedule = json!({"every": every, "anchor": due(number * spacing)});
             tasks.push((format!("job-{number:02}"), task(Target::Ledger, schedule)));
         }
         tasks

@@ -1,0 +1,214 @@
+//! Applies the defaults that depend on the stored task: an interval counts from its start, and a recurring task's
+//! placeholders are replaced.
+//!
+//! The result is stored as if the client had stated `anchor` or `template`. A stored task without them counts from its
+//! creation, or sends its placeholders as text, and a request that repeats it must leave it so. `read.rs` therefore
+//! reads only what a request states, and whoever has the stored task completes it here: the accepting node, or the
+//! leader for a patch. The accepting node reads the task only if [`Defaults::of`] finds something to decide.
+
+use crate::form::json::value_at;
+use crate::task::{Bounds, Definition, Schedule};
+use crate::template;
+use xcron_schedule::{Seed, Series};
+use xcron_types::instant::rfc3339_ms;
+use xcron_types::json::{Fault, Invalid};
+
+/// What remains to be decided about a definition that a request has stated.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Defaults {
+    placeholders: Placeholders,
+    now_ms: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Placeholders {
+    Decided,
+    /// The callback has placeholders, and the request omits `template`.
+    Unstated,
+    /// The request sets `template` to true, and has an unknown placeholder, which is probably a typo.
+    Unknown,
+}
+
+impl Defaults {
+    /// `None` if `definition`, which was read from the JSON `request`, is complete. So is the copy of a stored task,
+    /// which has `progress`.
+    pub fn of(definition: &Definition, request: &[u8], now_ms: u64) -> Option<Self> {
+        if !definition.schedule.is_periodic() {
+            return None;
+        }
+
+        let request = String::from_utf8_lossy(request);
+        let states = |path| value_at(&request, path).is_some_and(|value| value != "null");
+        let placeholders = if has_literal_placeholders(definition) && !states("callback.template") {
+            Placeholders::Unstated
+        } else if definition.callback.is_template() && template::has_unknown(&definition.callback) {
+            Placeholders::Unknown
+        } else {
+            Placeholders::Decided
+        };
+
+        let bounds = &definition.bounds;
+        let has_open_interval = definition.schedule.entries().iter().any(|entry| {
+            let lacks_anchor = bounds.start_ms.is_some() && unanchored_interval_ms(entry, bounds).is_some();
+            lacks_anchor || anchor_after_first_run(entry, bounds, now_ms).is_some()
+        });
+
+        let is_complete = placeholders == Placeholders::Decided && !has_open_interval;
+        if is_complete || states("progress") {
+            return None;
+        }
+        Some(Self { placeholders, now_ms })
+    }
+
+    /// Completes `new`. `stored` is the task with its id, if there is one.
+    pub fn apply(self, new: &mut Definition, stored: Option<&Definition>) -> Result<(), Invalid> {
+        complete_intervals(new, stored, self.now_ms)?;
+        self.apply_to_callback(new, stored)
+    }
+
+    /// Like [`Self::apply`], but leaves the schedule as it is.
+    pub fn apply_to_callback(self, new: &mut Definition, stored: Option<&Definition>) -> Result<(), Invalid> {
+        match self.placeholders {
+            Placeholders::Decided => Ok(()),
+            Placeholders::Unstated if stored.is_some_and(|stored| sends_as_text(stored, new)) => Ok(()),
+            Placeholders::Unstated => turn_on_placeholders(new),
+            Placeholders::Unknown => refuse_unknown_placeholders(new, stored),
+        }
+    }
+}
+
+/// Completes the result of applying the JSON `patch` to `stored`.
+pub(super) fn complete_patched(
+    new: &mut Definition,
+    stored: &Definition,
+    patch: &str,
+    now_ms: u64,
+) -> Result<(), Invalid> {
+    complete_intervals(new, Some(stored), now_ms)?;
+
+    match value_at(patch, "callback.template") {
+        Some("true") => refuse_unknown_placeholders(new, Some(stored)),
+        Some("null") if has_literal_placeholders(new) => turn_on_placeholders(new),
+        // A stored task with literal placeholders has `template: false`, which a patch keeps.
+        None if has_literal_placeholders(new) && !has_literal_placeholders(stored) => turn_on_placeholders(new),
+        _ => Ok(()),
+    }
+}
+
+/// Whether the task sends placeholders as text that the default would replace. It is then shown with `template: false`.
+pub(super) fn has_literal_placeholders(definition: &Definition) -> bool {
+    let callback = &definition.callback;
+    definition.schedule.is_periodic()
+        && !callback.is_template()
+        && callback.batch_max().is_none()
+        && !template::known_placeholders(callback).is_empty()
+}
+
+/// Whether the `stored` task already sends every placeholder of `new` as text.
+fn sends_as_text(stored: &Definition, new: &Definition) -> bool {
+    has_literal_placeholders(stored)
+        && template::known_placeholders(&new.callback).is_subset(&template::known_placeholders(&stored.callback))
+}
+
+fn turn_on_placeholders(definition: &mut Definition) -> Result<(), Invalid> {
+    definition.callback.handling.get_or_insert_default().is_template = true;
+
+    template::check(definition).map_err(|mut invalid| {
+        invalid.message += ". To send it as text, set `callback.template` to false (--template=false)";
+        invalid
+    })
+}
+
+/// A stored task may have unknown placeholders beside `template: true`, and must be accepted when it is written back.
+fn refuse_unknown_placeholders(new: &Definition, stored: Option<&Definition>) -> Result<(), Invalid> {
+    let callback = stored.map(|stored| &stored.callback);
+    if callback.is_some_and(|callback| callback.is_template() && template::has_unknown(callback)) {
+        return Ok(());
+    }
+    template::check_strictly(new)
+}
+
+/// Anchors the intervals of `new` at its start, and refuses one that would run before its anchor. Those that the
+/// `stored` task has with the same start keep their due times.
+fn complete_intervals(new: &mut Definition, stored: Option<&Definition>, now_ms: u64) -> Result<(), Invalid> {
+    let stored = stored.filter(|stored| stored.bounds.start_ms == new.bounds.start_ms);
+    let stored_entries = stored.map_or(&[][..], |stored| stored.schedule.entries());
+
+    for entry in new.schedule.entries() {
+        if let Some(anchor_ms) = anchor_after_first_run(entry, &new.bounds, now_ms)
+            && !stored_entries.contains(entry)
+        {
+            let message = format!(
+                "`schedule.anchor` lies ahead, and the task would run before it: to begin then, set `schedule.start_at` \
+                 (--start-at) to {}; to begin earlier, choose the first run as the anchor",
+                rfc3339_ms(anchor_ms)
+            );
+            return Err(Invalid::new(Fault::BadSchedule, message));
+        }
+    }
+
+    let kept_ms: Vec<u64> = stored_entries
+        .iter()
+        .filter_map(|entry| unanchored_interval_ms(entry, &new.bounds))
+        .collect();
+    anchor_at_start(&mut new.schedule, &mut new.bounds, &kept_ms);
+    Ok(())
+}
+
+/// Lets each interval without an anchor count from the schedule's start, if it has one, except the intervals in
+/// `kept_ms`. `rate(...)` and `@every` cannot have an anchor, so they become `every`.
+pub fn anchor_at_start(schedule: &mut Schedule, bounds: &mut Bounds, kept_ms: &[u64]) {
+    let Some(mut start_ms) = bounds.start_ms else { return };
+    // A mixed schedule rounds its anchors down, which would put the first run before the start.
+    if schedule.is_mixed(bounds) {
+        start_ms = start_ms.next_multiple_of(1_000);
+    }
+    let zone: Option<Box<str>> = schedule.timezone().map(Into::into);
+
+    let entries = match &mut *schedule {
+        Schedule::Any(list) => list.as_mut_slice(),
+        single => std::slice::from_mut(single),
+    };
+    for entry in entries {
+        if let Some(interval_ms) = unanchored_interval_ms(entry, bounds)
+            && !kept_ms.contains(&interval_ms)
+        {
+            let anchor_ms = Some(start_ms);
+            *entry = Schedule::Every { interval_ms, anchor_ms };
+        }
+    }
+
+    // Placeholders and periods use the zone of a cron expression that may just have been replaced.
+    if bounds.timezone.is_none() && schedule.timezone() != zone.as_deref() {
+        bounds.timezone = zone;
+    }
+}
+
+/// The interval of an entry that counts from the task's creation: `every` without `anchor`, `rate(...)` or `@every`.
+fn unanchored_interval_ms(entry: &Schedule, bounds: &Bounds) -> Option<u64> {
+    match entry {
+        Schedule::Every {
+            interval_ms,
+            anchor_ms: None,
+        } => Some(*interval_ms),
+        Schedule::Cron { expression, timezone } => {
+            match Series::parse(expression, timezone, bounds.dialect, Seed::default(), 0) {
+                Ok(Series::Every { interval_ms, .. }) => Some(interval_ms),
+                _ => None,
+            }
+        }
+        _ => None,
+    }
+}
+
+/// The anchor of an interval that has a future run before that anchor.
+fn anchor_after_first_run(entry: &Schedule, bounds: &Bounds, now_ms: u64) -> Option<u64> {
+    let Schedule::Every { interval_ms, anchor_ms } = entry else {
+        return None;
+    };
+    let anchor_ms = anchor_ms.filter(|_| !entry.is_fixed_delay())?;
+
+    let previous_ms = anchor_ms.checked_sub(*interval_ms)?;
+    let is_due = previous_ms > now_ms && previous_ms >= bounds.start_ms.unwrap_or(0);
+    is_due.then_some(anchor_ms)
+}
