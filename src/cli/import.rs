@@ -49,7 +49,7 @@ mod reimport;
 mod requests;
 mod undelete;
 mod worker;
-mod zone;
+pub(super) mod zone;
 
 /// Parts of the input that are sent at the same time.
 const PARTS_AT_ONCE: usize = 8;

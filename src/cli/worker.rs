@@ -27,7 +27,7 @@ A minimal jobs.toml:
   command = ["/opt/billing/clear", "--all"]
 
 A task for it:
-  xcron task create --cron @daily --to http://127.0.0.1:8700/ --body '{"job":"clearing"}' \
+  xcron task create --cron @daily --tz UTC --to http://127.0.0.1:8700/ --body '{"job":"clearing"}' \
       --sign-with worker --job-timeout 2h --job-heartbeat 5m
 
 SIGHUP reloads the file. SIGTERM waits for running commands, for up to stop_timeout."#;

@@ -114,6 +114,13 @@ impl Cron {
         u64::try_from(next).ok()?.checked_mul(1_000)
     }
 
+    /// Whether the line names hours of the day, as `0 1 * * *`, `*/5 9-17 * * *` and `@daily` do. A step such as `*/6`
+    /// names an interval instead.
+    pub fn has_fixed_hour(&self) -> bool {
+        let hour = self.fields.hour;
+        !hour.starred && hour.bits != Field::Hour.full()
+    }
+
     /// The IANA name of the line's time zone.
     pub fn timezone(&self) -> &str {
         self.zone.name()

@@ -58,6 +58,7 @@ mod keys;
 mod kill;
 mod linear;
 mod lists;
+mod meaning;
 mod memory;
 mod offered_batches;
 mod outbound;

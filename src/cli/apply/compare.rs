@@ -8,8 +8,10 @@ use crate::apply::compare::dry_run::DryRunError;
 use crate::apply::manifest::{Body, Item, Kind};
 use crate::apply::runs::Runs;
 use crate::resource::found;
+use crate::task::schedule::fixed_hour;
 use xcron_client::{Client, Error, Request};
 use xcron_core::explain::unlimited_flow;
+use xcron_core::form::defaults::Defaults;
 use xcron_core::form::schedule::ScheduleEnd;
 use xcron_core::form::{read, show, side_effects};
 use xcron_core::task::{Definition, HIDDEN};
@@ -209,6 +211,8 @@ impl Comparer<'_> {
     /// Compares a task in the files with its stored version, by a dry run on the node. May replace the callback body in
     /// `task` with the stored one, if the two are equivalent.
     async fn compare_task(&self, id: &str, task: &mut TaskSpec) -> Result<Comparison, ComparisonError> {
+        self.require_zone_for_fixed_hour(id, &task.schedule).await?;
+
         let comparison = match self.dry_run(id, task).await {
             Ok(explanation) => Comparison::of_dry_run(explanation),
             Err(DryRunError::Request(error)) if self.is_calendar_yet_to_be_created(task, &error) => {
@@ -234,6 +238,22 @@ impl Comparer<'_> {
 
         // Adjust the notes for the user, and reuse the stored callback body if it is equivalent.
         self.adjust_notes_and_body(id, task, comparison).await
+    }
+
+    /// Refuses a fixed hour without a zone on a machine that is not on UTC, unless the stored task is in UTC already.
+    async fn require_zone_for_fixed_hour(&self, id: &str, schedule: &Schedule) -> Result<(), ComparisonError> {
+        let Some(expression) = fixed_hour::ambiguous_expression(schedule) else {
+            return Ok(());
+        };
+
+        let stored = found(self.client.tasks().get(id).await)?;
+        if stored.is_some_and(|task| fixed_hour::has_expression_in_utc(&task.definition.schedule)) {
+            return Ok(());
+        }
+        Err(ComparisonError::Invalid {
+            field: Some("schedule".to_owned()),
+            reason: fixed_hour::reason(expression, "`schedule.timezone`"),
+        })
     }
 
     /// Whether the node has refused `task` for an unknown calendar that this apply will create.
@@ -398,6 +418,10 @@ impl Comparer<'_> {
         // Validate and compare both definitions here, with the node's own code.
         let old = self.definition_of(&stored.definition, &stored.namespace)?;
         let mut new = self.definition_of(task, &stored.namespace)?;
+        let now_ms = self.options.now.as_millis();
+        if let Some(defaults) = Defaults::of(&new, &serde_json::to_vec(task)?, now_ms) {
+            defaults.apply(&mut new, Some(&old))?;
+        }
         read::refuse_hidden(&mut new.callback, Some(&old.callback))?;
         let changed_fields = show::changes(&old, &new)?;
 

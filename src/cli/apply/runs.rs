@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use serde::Serialize;
 
 use crate::resource::found;
-use crate::task::schedule::zone;
+use crate::task::schedule::{is_same_time, zone};
 use xcron_client::{Client, Error, Request};
 use xcron_schedule::LocalClock;
 use xcron_schedule::period::Unit;
@@ -164,7 +164,10 @@ pub(super) async fn of_task(
         Some(old) if !old.definition.schedule.is_recurring() => Ok(Vec::from_iter(old.next_due_at)),
         _ => fetch_due_times(client, id, old_schedule, created_at).await?,
     };
-    let new_times = fetch_due_times(client, id, new_schedule, created_at).await?;
+    let stored_schedule = old.map(|old| &old.definition.schedule);
+    let has_new_start = new_schedule.is_some_and(|new| counts_from_start(new, stored_schedule));
+    let new_origin = if has_new_start { None } else { created_at };
+    let new_times = fetch_due_times(client, id, new_schedule, new_origin).await?;
     let (mut old_times, mut new_times) = match (old_times, new_times) {
         (Ok(old_times), Ok(new_times)) => (old_times, new_times),
         (Err(why), _) => return Ok(Runs::unknown(&format!("the stored schedule has no preview: {why}"))),
@@ -186,6 +189,18 @@ pub(super) async fn of_task(
 
     let zone = new_schedule.or(old_schedule).and_then(zone);
     Ok(compare(&old_times, &new_times, truncated_at, zone, now.as_millis()))
+}
+
+/// Whether the interval of `new` will count from its `start_at`. It does not if the `stored` task has the same interval
+/// and start, and counts from its creation.
+fn counts_from_start(new: &Schedule, stored: Option<&Schedule>) -> bool {
+    let Some(start) = new.start_at else { return false };
+
+    let keeps_due_times = stored.is_some_and(|stored| {
+        let has_same_start = stored.start_at.is_some_and(|time| is_same_time(start, time, stored));
+        has_same_start && stored.every == new.every && stored.anchor.is_none()
+    });
+    !keeps_due_times
 }
 
 fn is_fixed_delay(schedule: &Schedule) -> bool {

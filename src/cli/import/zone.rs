@@ -35,6 +35,17 @@ pub(super) fn of_machine(now_ms: u64) -> anyhow::Result<String> {
     })
 }
 
+/// Whether this machine is known to show UTC throughout the coming year. London does so only in winter.
+pub(crate) fn is_machine_on_utc(now_ms: u64) -> bool {
+    let now = i64::try_from(now_ms)
+        .ok()
+        .and_then(|ms| Timestamp::from_millisecond(ms).ok());
+    match (of_machine(now_ms), now) {
+        (Ok(name), Some(now)) => has_rules(&name, &TimeZone::UTC, now),
+        _ => false,
+    }
+}
+
 fn of_variable(value: &str, now: Timestamp) -> Result<String, String> {
     let name = value.strip_prefix(':').unwrap_or(value);
     let directory = std::env::var_os("TZDIR").filter(|directory| !directory.is_empty());

@@ -8,14 +8,15 @@ use std::str::FromStr;
 use clap::ValueEnum;
 
 use crate::exit::usage;
+use crate::online::Api;
 use crate::output::words::api_word;
 use crate::task::body;
 use crate::task::periods::PeriodFlags;
-use crate::task::schedule::ScheduleFlags;
+use crate::task::schedule::{ScheduleFlags, fixed_hour, keep_stored_ends};
 use xcron_types::json::{Duration, Patch, RawJson, is_default, parse};
 use xcron_types::v1::{
     BatchingPatch, CallbackPatch, Capture, CompletionPatch, Delivery, HistoryPatch, Method, MisfirePatch,
-    MisfirePolicy, NotifyOn, OnResultPatch, Overlap, RetryPreset, SuccessIfPatch, TaskPatch, TaskSpec,
+    MisfirePolicy, NotifyOn, OnResultPatch, Overlap, RetryPreset, Schedule, SuccessIfPatch, TaskPatch, TaskSpec,
 };
 
 #[derive(Debug, clap::Args)]
@@ -63,9 +64,9 @@ struct CallbackFlags {
     /// JSON body of the callback; @FILE reads it from a file, and @- from standard input
     #[arg(long, value_name = "JSON|@FILE")]
     body: Option<String>,
-    /// Replace placeholders such as {{due-1d:%Y-%m-%d}} in the URL, the headers and the body
-    #[arg(long)]
-    template: bool,
+    /// Replace placeholders such as {{due-1d:%Y-%m-%d}} in the URL, the headers and the body [default: true for a recurring task]
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    template: Option<bool>,
     /// HTTP method of the callback: POST, PUT, PATCH, DELETE, GET or HEAD
     #[arg(long, value_parser = |method: &str| method.to_uppercase().parse::<Method>())]
     method: Option<Method>,
@@ -157,6 +158,31 @@ impl Reset {
 }
 
 impl DefinitionFlags {
+    /// The definition that `task create` sends. Where the flags can be read in two ways, a create that repeats the
+    /// stored task `id` is read as that task.
+    pub(super) async fn definition_for(self, api: &Api, id: Option<&str>) -> anyhow::Result<TaskSpec> {
+        let date_ranges = self.schedule.date_ranges();
+        let mut task = self.definition()?;
+        let ambiguous = fixed_hour::ambiguous_expression(&task.schedule);
+
+        let mut stored = None;
+        if let Some(id) = id
+            && (ambiguous.is_some() || !date_ranges.is_empty())
+        {
+            stored = stored_schedule(api, id).await?;
+        }
+
+        if let Some(expression) = ambiguous
+            && !stored.as_ref().is_some_and(fixed_hour::has_expression_in_utc)
+        {
+            return Err(fixed_hour::refusal(expression));
+        }
+        if let Some(stored) = &stored {
+            keep_stored_ends(&mut task.schedule, &date_ranges, stored);
+        }
+        Ok(task)
+    }
+
     /// The definition of a new task: the patch, applied to nothing.
     pub(super) fn definition(self) -> anyhow::Result<TaskSpec> {
         let patch = serde_json::to_vec(&self.patch(&[])?)?;
@@ -224,7 +250,7 @@ impl CallbackFlags {
         patch.headers = Reset::Header.or(resets, given(headers))?;
         patch.secret_headers = Patch::or_keep(given(self.secret_headers.iter().map(name).collect()));
         patch.body = Patch::or_keep(self.body.as_deref().map(body::read).transpose()?);
-        patch.template = Reset::Template.or(resets, self.template.then_some(true))?;
+        patch.template = Reset::Template.or(resets, self.template)?;
         patch.timeout = Reset::Timeout.or(resets, self.timeout)?;
         patch.success_if = Reset::SuccessIf.or(resets, self.success_if)?;
         patch.capture = Reset::Capture.or(resets, self.capture)?;
@@ -233,6 +259,15 @@ impl CallbackFlags {
         patch.sign_with = Reset::SignWith.or(resets, self.sign_with)?;
         patch.on_result = Reset::OnResult.or(resets, given(on_result))?;
         Ok(patch)
+    }
+}
+
+/// The schedule of the task `id`. `None` if there is no such task, or if the token may not read it.
+async fn stored_schedule(api: &Api, id: &str) -> anyhow::Result<Option<Schedule>> {
+    match api.auxiliary_client().tasks().get(id).await {
+        Ok(task) => Ok(Some(task.definition.schedule)),
+        Err(error) if error.problem().is_some_and(|problem| problem.status < 500) => Ok(None),
+        Err(error) => Err(error.into()),
     }
 }
 

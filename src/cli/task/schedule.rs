@@ -5,9 +5,13 @@ use crate::online::Api;
 use crate::output::Show;
 use crate::output::times::Times;
 use xcron_schedule::{LocalClock, split_timezone};
-use xcron_types::instant::Written;
+use xcron_types::instant::{Written, read_date};
 use xcron_types::json::{Duration, ScheduleTime, Timestamp};
 use xcron_types::v1::{CalendarRule, Dialect, Exclusion, OnHoliday, Schedule, ScheduleEntry};
+
+pub(crate) mod fixed_hour;
+
+const DAY_MS: u64 = 86_400_000;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ScheduleFlags {
@@ -32,7 +36,7 @@ pub(super) struct ScheduleFlags {
     /// Whose rules the cron expression follows: `linux` (the default), `quartz`, `spring` or `aws`
     #[arg(long, conflicts_with_all = ["at", "after", "manual"])]
     dialect: Option<Dialect>,
-    /// IANA time zone of the cron expression, of times without an offset, and of placeholders, such as Europe/Berlin
+    /// IANA time zone of the cron expression, of times without an offset, and of placeholders, such as Europe/Berlin; a fixed hour needs it unless this machine is on UTC
     #[arg(long, value_name = "ZONE")]
     timezone: Option<String>,
     /// Run only on the business days of this calendar (see 'xcron calendar')
@@ -49,7 +53,7 @@ pub(super) struct ScheduleFlags {
         conflicts_with = "on_holiday"
     )]
     business_day: Option<i32>,
-    /// Align the runs of --every to this time [default: when the task is created]
+    /// Align the runs of --every to this time [default: --start-at, or when the task is created]
     #[arg(long, value_name = "TIMESTAMP", conflicts_with_all = ["cron", "at", "after", "manual"])]
     anchor: Option<ScheduleTime>,
     /// Start a recurring task at this time
@@ -61,15 +65,31 @@ pub(super) struct ScheduleFlags {
     /// End a recurring task after this many runs
     #[arg(long = "times", value_name = "COUNT", conflicts_with_all = ["at", "after"])]
     max_runs: Option<u32>,
-    /// Skip runs that match a cron expression, such as '* * 25 12 *', or fall between two timestamps; can be repeated, and replaces the stored list
+    /// Skip runs that match a cron expression, such as '* * 25 12 *', or fall between two timestamps, or on a range of dates such as 2100-12-24/2100-12-26, including the last; can be repeated, and replaces the stored list
     #[arg(long, value_name = "EXPRESSION|FROM/TO", value_parser = exclusion, conflicts_with_all = ["at", "after"])]
-    exclude: Vec<Exclusion>,
+    exclude: Vec<ExcludeFlag>,
     /// Delay each run by up to this long, such as 30s; the task id determines the delay
     #[arg(long, value_name = "DURATION")]
     jitter: Option<Duration>,
 }
 
+/// One value of `--exclude`.
+#[derive(Clone, Debug)]
+struct ExcludeFlag {
+    exclusion: Exclusion,
+    /// For a range of bare dates, the midnight at which its last day begins.
+    last_day: Option<ScheduleTime>,
+}
+
 impl ScheduleFlags {
+    /// The ranges of bare dates among the exclusions: the index of each, and its last day.
+    pub(super) fn date_ranges(&self) -> Vec<(usize, ScheduleTime)> {
+        let flags = self.exclude.iter().enumerate();
+        flags
+            .filter_map(|(index, flag)| Some((index, flag.last_day?)))
+            .collect()
+    }
+
     /// Builds a schedule from the flags, or returns `None` if no schedule flag is given. For an update, the result may
     /// be partial, such as only a time zone.
     pub(super) fn schedule(self) -> Option<Schedule> {
@@ -111,7 +131,7 @@ impl ScheduleFlags {
         schedule.max_runs = self.max_runs;
         schedule.jitter = self.jitter;
         if !self.exclude.is_empty() {
-            schedule.exclude = Some(self.exclude);
+            schedule.exclude = Some(self.exclude.into_iter().map(|flag| flag.exclusion).collect());
         }
 
         (schedule != Schedule::default()).then_some(schedule)
@@ -120,18 +140,57 @@ impl ScheduleFlags {
 
 /// Parses `--exclude` as `FROM/TO` or as a cron expression. Both can contain a slash, but a cron expression has at
 /// least five words, and two times have at most four.
-fn exclusion(text: &str) -> Result<Exclusion, &'static str> {
+fn exclusion(text: &str) -> Result<ExcludeFlag, &'static str> {
     let word_count = text.split_whitespace().filter(|word| *word != "/").count();
     let is_cron = word_count >= 5 || text.contains('=');
 
     let mut exclusion = Exclusion::default();
+    let mut last_day = None;
     if !is_cron && let Some((from, to)) = text.split_once('/') {
         exclusion.from = Some(from.parse()?);
         exclusion.to = Some(to.parse()?);
+
+        // The API's range ends before `to`, so the last day is included by naming the next midnight.
+        if is_bare_date(from)
+            && is_bare_date(to)
+            && let Some(ScheduleTime(Written::Local(midnight_ms))) = exclusion.to
+        {
+            last_day = exclusion.to.replace(ScheduleTime(Written::Local(midnight_ms + DAY_MS)));
+        }
     } else {
         exclusion.cron = Some(text.to_owned());
     }
-    Ok(exclusion)
+    Ok(ExcludeFlag { exclusion, last_day })
+}
+
+/// Whether the text is a date without a time of day. [`read_date`] alone also accepts a trailing 00:00.
+fn is_bare_date(text: &str) -> bool {
+    read_date(text).is_ok() && read_date(&format!("{} 00:00", text.trim())).is_ok()
+}
+
+/// Ends each of the `date_ranges` of `new` before its last day if the `stored` task's range does. A stored task may have
+/// been created by the same flags with that meaning, and repeating its create must not be a conflict.
+pub(super) fn keep_stored_ends(new: &mut Schedule, date_ranges: &[(usize, ScheduleTime)], stored: &Schedule) {
+    let (Some(exclusions), Some(stored_exclusions)) = (&mut new.exclude, &stored.exclude) else {
+        return;
+    };
+
+    for &(index, last_day) in date_ranges {
+        let stored_end = stored_exclusions.get(index).and_then(|exclusion| exclusion.to);
+        if stored_end.is_some_and(|end| is_same_time(last_day, end, stored)) {
+            exclusions[index].to = Some(last_day);
+        }
+    }
+}
+
+/// Whether `given` is the time `stored_time` of the schedule `stored`. Without an offset, it is in that schedule's zone.
+pub(crate) fn is_same_time(given: ScheduleTime, stored_time: ScheduleTime, stored: &Schedule) -> bool {
+    let Written::Local(local_ms) = given.0 else {
+        return given == stored_time;
+    };
+
+    let clock = zone(stored).and_then(|zone| LocalClock::new(zone).ok());
+    clock.is_some_and(|clock| Written::Absolute(clock.instant_ms(local_ms)) == stored_time.0)
 }
 
 /// The time zone of the schedule, or of its first cron expression.
@@ -235,13 +294,13 @@ mod tests {
 
     #[test]
     fn a_period_may_have_local_times_with_spaces() {
-        let period = exclusion("2027-01-05 08:00/2027-01-06").expect("valid");
+        let period = exclusion("2027-01-05 08:00/2027-01-06").expect("valid").exclusion;
         assert_eq!(
             (period.from, period.to),
             ("2027-01-05T08:00".parse().ok(), "2027-01-06T00:00".parse().ok())
         );
         assert_eq!(
-            exclusion("*/5 * * * *").expect("valid").cron.as_deref(),
+            exclusion("*/5 * * * *").expect("valid").exclusion.cron.as_deref(),
             Some("*/5 * * * *")
         );
     }

@@ -6,6 +6,7 @@ use crate::online::Api;
 use crate::output::Show;
 use crate::task::definition::{DefinitionFlags, Reset};
 use crate::task::ids::validate_task_id;
+use crate::task::schedule::{fixed_hour, zone};
 use crate::task::{body, written};
 use xcron_client::{Error, Request};
 use xcron_types::failures::OpenRuns;
@@ -128,8 +129,8 @@ impl PendingUpdate {
         // A new schedule can cancel running jobs. Remember them, to find out afterwards whether it did.
         self.running_jobs = stored.running.iter().map(|job| job.fire_id.clone()).collect();
 
-        complete_schedule(&mut self.patch, &stored, resets)?;
-        complete_callback(&mut self.patch, stored, replacement_body)
+        complete_callback(&mut self.patch, &stored, replacement_body)?;
+        complete_schedule(&mut self.patch, &stored, resets)
     }
 
     /// Builds the request that updates the task `id`. `open_runs` says whether to keep or cancel its unfinished runs.
@@ -186,6 +187,10 @@ fn complete_schedule(patch: &mut TaskPatch, task: &TaskInfo, resets: &[Reset]) -
 
     if let Patch::Set(new) = &mut patch.schedule {
         let partial = std::mem::take(new);
+        let has_zone = zone(&stored.schedule).is_some() || fixed_hour::has_expression_in_utc(&stored.schedule);
+        if !has_zone && let Some(expression) = fixed_hour::ambiguous_expression(&partial) {
+            return Err(fixed_hour::refusal(expression));
+        }
         *new = schedule::fill_in_from_stored(partial, stored.schedule.clone(), context)?;
 
         for part in schedule::dropped(&stored.schedule, new, resets) {
@@ -195,11 +200,15 @@ fn complete_schedule(patch: &mut TaskPatch, task: &TaskInfo, resets: &[Reset]) -
     Ok(())
 }
 
-/// Whether the callback of the stored `task` is a template, or `patch` makes it one.
+/// Whether the callback of the stored `task` is a template, or `patch` may make it one.
 fn is_or_becomes_template(task: &TaskInfo, patch: &TaskPatch) -> bool {
     let is_template = task.definition.callback.template == Some(true);
     let becomes_template = match &patch.callback {
-        Patch::Set(callback) => matches!(callback.template, Patch::Set(true)),
+        Patch::Set(callback) => match callback.template {
+            Patch::Set(is_on) => is_on,
+            Patch::Reset => true,
+            Patch::Keep => serde_json::to_string(callback).is_ok_and(|json| json.contains("{{")),
+        },
         _ => false,
     };
     is_template || becomes_template
@@ -207,14 +216,14 @@ fn is_or_becomes_template(task: &TaskInfo, patch: &TaskPatch) -> bool {
 
 /// Adds to `patch` the parts of the callback that depend on the stored `task`: its secret headers, and the change that
 /// replaces its body with `new_body`.
-fn complete_callback(patch: &mut TaskPatch, task: TaskInfo, new_body: Option<&RawJson>) -> anyhow::Result<()> {
-    let stored = task.definition.callback;
+fn complete_callback(patch: &mut TaskPatch, task: &TaskInfo, new_body: Option<&RawJson>) -> anyhow::Result<()> {
+    let stored = &task.definition.callback;
     // Start from the changes to the callback that `patch` already has, if any.
     let mut callback = patch.callback.value().cloned().unwrap_or_default();
 
     // The user means to add these names, but the API replaces the list as a whole. So send the stored names too.
     if let Patch::Set(names) = &mut callback.secret_headers {
-        names.extend(stored.secret_headers);
+        names.extend_from_slice(&stored.secret_headers);
     }
     // The API merges bodies, so a replacement has to remove the old fields explicitly.
     if let Some(new_body) = new_body {

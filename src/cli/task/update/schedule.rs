@@ -4,7 +4,7 @@ use crate::exit::usage;
 use crate::task::definition::Reset;
 use crate::task::schedule::zone;
 use xcron_schedule::split_timezone;
-use xcron_types::json::Timestamp;
+use xcron_types::json::{ScheduleTime, Timestamp};
 use xcron_types::v1::{CalendarRule, Schedule, ScheduleEntry};
 
 /// The options of `--reset` that change the schedule.
@@ -236,7 +236,13 @@ fn keep_when_to_run(new: &mut Schedule, stored: &Schedule, next_due_at: Option<T
     new.after = stored.after;
     new.manual = stored.manual;
     new.fixed_delay = stored.fixed_delay;
-    new.anchor = new.anchor.or(stored.anchor);
+
+    // An interval that counts from its start follows a new start.
+    let follows_start = |anchor: &ScheduleTime| new.start_at.is_some() && Some(*anchor) == stored.start_at;
+    new.anchor = new.anchor.or(stored.anchor.filter(|anchor| !follows_start(anchor)));
+    for entry in new.any.iter_mut().flatten() {
+        entry.anchor.take_if(|anchor| follows_start(anchor));
+    }
 
     // Sending "run after 30m" again would restart the countdown, so send the time at which it ends instead.
     if new.after.is_some()
