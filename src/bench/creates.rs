@@ -125,7 +125,8 @@ mod tests {
         let json = bodies.batch([(0, 4_000_000_000), (1, 4_000_000_001)].into_iter());
         let items: Vec<&serde_json::value::RawValue> = serde_json::from_slice(&json).expect("an array");
         for (item, url) in items.iter().zip(["http://127.0.0.1:9/0", "http://127.0.0.1:9/1"]) {
-            let Ok(BatchItem::Create(None, definition)) = batch_item(item.get().as_bytes(), &Namespace::default(), 0)
+            let Ok(BatchItem::Create(None, definition, _)) =
+                batch_item(item.get().as_bytes(), &Namespace::default(), 0)
             else {
                 panic!("{item}");
             };

@@ -19,7 +19,7 @@ use crate::values::{TimeFlag, future_time, on_node_clock, period_label};
 use crate::{complain, print};
 use xcron_client::Request;
 use xcron_types::jobs::CancelRunRequest;
-use xcron_types::json::{Duration, RawJson, ScheduleTime};
+use xcron_types::json::{Duration, ScheduleTime};
 use xcron_types::operations::BulkAction;
 use xcron_types::periods::RunPeriod;
 use xcron_types::v1::{PauseRequest, TaskSpec, TouchRequest};
@@ -49,7 +49,7 @@ const EXAMPLES: &str = "\
 Examples:
   xcron task create --id hello --after 5s --to http://127.0.0.1:9000/hook --body '{\"n\":1}'
   xcron task create --id clearing --cron '0 1 * * *' --tz Europe/Berlin --period day --to http://127.0.0.1:9000/clear --body @body.json
-  xcron task create --cron '0 9 * * *' --exclude '* * 25,26 12 *' --jitter 5m --to http://127.0.0.1:9000/report
+  xcron task create --cron '0 9 * * *' --tz UTC --exclude '* * 25,26 12 *' --jitter 5m --to http://127.0.0.1:9000/report
   xcron task create --cron '0 1 1 * *' --tz Asia/Shanghai --calendar cn --on-holiday next --to http://127.0.0.1:9000/clear
   xcron task create --id poll --fixed-delay 5s --to http://127.0.0.1:9000/poll
   xcron task ls --due
@@ -394,14 +394,18 @@ async fn details(api: &Api, show: Show, id: &str) -> anyhow::Result<()> {
 impl Create {
     async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         if let Some(id) = self.id.as_ref().filter(|_| self.arming.is_set()) {
-            return self.arming.run(api, show, id, self.definition).await;
+            let task = self.definition.definition_for(api, Some(id)).await?;
+            return self.arming.run(api, show, id, &task).await;
         }
+
+        let definition = self.definition.definition_for(api, self.id.as_deref()).await?;
+        let task = new_task(definition, self.id, self.paused);
         if self.dry_run {
-            return written::dry_run(show, api.sdk().tasks().create(&self.task()?)).await;
+            return written::dry_run(show, api.sdk().tasks().create(&task)).await;
         }
         // A task with a generated id can exist only because an earlier attempt of this request has created it.
-        let has_own_id = self.id.is_some();
-        let response = api.sdk().tasks().create(&self.task()?).send().await?;
+        let has_own_id = task.id.is_some();
+        let response = api.sdk().tasks().create(&task).send().await?;
         if has_own_id && response.status != StatusCode::CREATED {
             return written::report_existing(show, &response.value, &response.body);
         }
@@ -412,28 +416,14 @@ impl Create {
         written::report_notes(&response.body);
         Ok(())
     }
+}
 
-    fn task(self) -> anyhow::Result<TaskSpec> {
-        let mut task = self.definition.definition()?;
-        task.id = self.id;
-
-        let callback = &task.callback;
-        let texts = [
-            callback.url.as_str(),
-            callback.body.as_ref().map_or("", RawJson::as_str),
-        ];
-        if callback.template != Some(true)
-            && texts
-                .iter()
-                .any(|text| text.contains("{{due") || text.contains("{{last_success"))
-        {
-            complain("note: placeholders are sent as they are, unless you pass --template");
-        }
-        Ok(if self.paused {
-            task.with_pause(&PauseRequest::default())
-        } else {
-            task
-        })
+fn new_task(mut definition: TaskSpec, id: Option<String>, is_paused: bool) -> TaskSpec {
+    definition.id = id;
+    if is_paused {
+        definition.with_pause(&PauseRequest::default())
+    } else {
+        definition
     }
 }
 
@@ -453,7 +443,10 @@ mod tests {
     fn body(arguments: &[&str]) -> anyhow::Result<Value> {
         let line = ["task", "create", "--to", "http://h/"].iter().chain(arguments);
         match Cli::try_parse_from(line)?.args.command {
-            Command::Create(create) => Ok(serde_json::to_value(create.task()?)?),
+            Command::Create(create) => {
+                let task = new_task(create.definition.definition()?, create.id, create.paused);
+                Ok(serde_json::to_value(task)?)
+            }
             other => panic!("{other:?}"),
         }
     }

@@ -156,7 +156,11 @@ fn with_id(json: &str, id: Option<&str>) -> String {
 
 pub(crate) async fn test(visit: &Visit, form: &Form, id: Option<&str>) -> Result<TestCallResult, PageError> {
     // Send the schedule only if placeholders need it, because the visitor may not have entered one yet.
-    let has_placeholders = !form.get("template").is_empty();
+    let texts = ["url", "headers", "body", "body_text"].map(|name| form.get(name));
+    let has_placeholders = match form.get("template") {
+        "" => texts.iter().any(|text| text.contains("{{")),
+        choice => choice == "true",
+    };
     let is_wanted = |path: &str| {
         path.starts_with("callback.")
             || path == "flow"

@@ -4,13 +4,13 @@ use http::StatusCode;
 
 use crate::online::Api;
 use crate::output::Show;
-use crate::task::definition::DefinitionFlags;
 use crate::task::ids::{for_each, validate_task_id};
 use crate::task::periods::print_unfinished_periods;
 use crate::task::written;
 use crate::{complain, print};
 use xcron_types::json::Duration;
 use xcron_types::tasks::Fired;
+use xcron_types::v1::TaskSpec;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ArmingFlags {
@@ -32,8 +32,8 @@ impl ArmingFlags {
 
     /// `xcron task create` with `--revive`, which reuses a deleted task's id, or with `--restart`, which replaces the
     /// task and counts its `--after` delay from now.
-    pub(super) async fn run(&self, api: &Api, show: Show, id: &str, definition: DefinitionFlags) -> anyhow::Result<()> {
-        let mut request = api.sdk().tasks().put(validate_task_id(id)?, &definition.definition()?);
+    pub(super) async fn run(&self, api: &Api, show: Show, id: &str, task: &TaskSpec) -> anyhow::Result<()> {
+        let mut request = api.sdk().tasks().put(validate_task_id(id)?, task);
         if self.revive {
             request = request.revive();
         }

@@ -1,11 +1,11 @@
 //! Checks the definition of a task in a request, and converts it. Every route under `/v1` and every import goes through here.
 //!
 //! A patch is applied to the JSON of the stored definition, and the result is read like a new one. So a field has one reader, and
-//! the task as a whole is always valid. The caller completes a whole definition with `defaults.rs`.
+//! the task as a whole is always valid. The caller completes a whole definition with its [`Defaults`].
 
 use crate::features::periods::{self, form::PeriodFields, rule::PeriodRule};
 use crate::form::callback::{self, check_name};
-use crate::form::defaults;
+use crate::form::defaults::{self, Defaults};
 use crate::form::range::{duration_within, integer_within};
 use crate::form::{fixed_delay, json, outset, retry, schedule, show, sizes};
 use crate::task::{BodyForm, Callback, Definition, HistoryLimit, Misfire, MisfirePolicy, Overlap};
@@ -58,8 +58,8 @@ fn check_namespace(in_body: Option<&str>, namespace: &str) -> Result<(), Invalid
     reason = "most items are new tasks, and a box would cost each of them"
 )]
 pub enum BatchItem {
-    /// A new task, with its id if the client has chosen one.
-    Create(Option<TaskId>, Definition),
+    /// A new task, with its id if the client has chosen one, and the defaults that the caller has yet to apply.
+    Create(Option<TaskId>, Definition, Option<Defaults>),
     Delete(TaskId),
 }
 
@@ -84,7 +84,8 @@ pub fn batch_item(bytes: &[u8], namespace: &Namespace, now_ms: u64) -> Result<Ba
     })?;
     let (id, definition) = read_new(task, namespace, now_ms)?;
     sizes::check(&definition.callback, None)?;
-    Ok(BatchItem::Create(id, definition))
+    let defaults = Defaults::of(&definition, bytes, now_ms);
+    Ok(BatchItem::Create(id, definition, defaults))
 }
 
 /// Reads the whole definition of a task whose id is in the path. The caller checks its [`sizes`].

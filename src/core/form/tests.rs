@@ -389,7 +389,7 @@ fn an_item_of_a_batch_deletes_or_creates() {
     let read = |item: &str| batch_item(item.as_bytes(), &Namespace::default(), NOW);
     assert!(matches!(read(r#"{"delete":"a"}"#), Ok(read::BatchItem::Delete(id)) if id.id() == "a"));
     let task = r#"{"delete":null,"schedule":{"after":"1s"},"callback":{"url":"http://h/"}}"#;
-    assert!(matches!(read(task), Ok(read::BatchItem::Create(None, _))));
+    assert!(matches!(read(task), Ok(read::BatchItem::Create(None, ..))));
     assert_eq!(
         read(r#"{"delete":"a","id":"b"}"#).expect_err("both").field(),
         Some("delete")

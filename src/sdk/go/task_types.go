@@ -1,6 +1,7 @@
 package xcron
 
 import (
+	"bytes"
 	"encoding/json"
 	"errors"
 	"time"
@@ -57,6 +58,30 @@ type Callback struct {
 	Success       []any             `json:"success,omitzero"`
 	SuccessIf     Object            `json:"success_if,omitzero"`
 	OnResult      Object            `json:"on_result,omitzero"`
+
+	// Literal sends `template: false`, so that a recurring task's placeholders are sent as text. GetTask does not set
+	// it, but a task that is written back stays literal.
+	Literal bool `json:"-"`
+}
+
+// MarshalJSON implements [json.Marshaler].
+func (c Callback) MarshalJSON() ([]byte, error) {
+	type fields Callback
+	wire := struct {
+		fields
+		Template *bool `json:"template,omitzero"`
+	}{fields: fields(c)}
+	if c.Template || c.Literal {
+		isOn := !c.Literal
+		wire.Template = &isOn
+	}
+
+	// The caller's encoder decides whether HTML characters are escaped.
+	var buffer bytes.Buffer
+	encoder := json.NewEncoder(&buffer)
+	encoder.SetEscapeHTML(false)
+	err := encoder.Encode(wire)
+	return buffer.Bytes(), err
 }
 
 // Completion has the limits of a long job.

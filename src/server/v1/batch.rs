@@ -2,7 +2,6 @@
 //!
 //! The response starts at once, and has the results in the order of the items. `batch/input.rs` reads the items.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +10,6 @@ use axum::body::{Body, HttpBody as _};
 use axum::extract::State;
 use axum::response::Response;
 use bytes::Bytes;
-use futures_util::future::join_all;
 use futures_util::{FutureExt, StreamExt, stream};
 use hyper::header::{CONTENT_TYPE, HeaderMap};
 use hyper::{StatusCode, Version};
@@ -19,9 +17,9 @@ use hyper::{StatusCode, Version};
 use crate::auth::audit::AuditedAction;
 use crate::auth::audit::recurring::{self, RecurringTrail};
 use crate::auth::audit::trail::{self, Trail};
-use crate::http::addresses::{BlockedUrls, IsImport};
+use crate::http::addresses::IsImport;
 use crate::http::body::read_body;
-use crate::http::call::{random_id, random_key, read_final_health, slowed_down, throttle_creates, within};
+use crate::http::call::{random_id, random_key, slowed_down, throttle_creates, within};
 use crate::http::output::media_response;
 use crate::http::signature::{JSON, NDJSON};
 use crate::http::{
@@ -36,13 +34,15 @@ use xcron_core::form::read::BatchItem;
 use xcron_core::intent::{self, Condition, Intent, Written};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::limits::BATCH_REQUEST_BYTES_MAX;
-use xcron_types::v1::{self, BatchResponse, BatchResult, Health};
+use xcron_types::v1::{self, BatchResponse, BatchResult};
 
 use input::{Array, Input, Items, Lines};
 pub use places::BatchPlaces;
+use stored::{FinalHealths, read_finished, refuse_blocked};
 
 mod input;
 mod places;
+mod stored;
 
 /// The refusal of items that got no place in three quarters of the time limit. Begun later, their outcome would often be unknown.
 const NO_PLACE: NotDone = NotDone::TooMany {
@@ -251,6 +251,7 @@ impl Batch {
         } = items;
         let blocked = self.blocked_creates(&items);
         refuse_blocked(&api, self.context.timeout, blocked, &mut items).await;
+        self.apply_defaults(&api, &mut items).await;
         let (requests, refused) = self.requests(items);
         if let Some(trail) = &self.trail {
             for request in &requests {
@@ -337,39 +338,20 @@ impl Batch {
         written
     }
 
-    /// The creates among `items` that have a blocked IP address.
-    fn blocked_creates(&self, items: &[Result<BatchItem, ApiError>]) -> Vec<BlockedCreate> {
-        let mut blocked = Vec::new();
-        if self.is_import {
-            return blocked;
-        }
-
-        for (position, item) in items.iter().enumerate() {
-            if let Ok(BatchItem::Create(id, definition)) = item
-                && let Some(urls) = BlockedUrls::of_callback(&self.api, &definition.callback)
-            {
-                let id_from_key = || self.key.map(|_| self.new_id(self.index + position as u64));
-                let id = id.clone().or_else(id_from_key);
-                blocked.push(BlockedCreate { position, id, urls });
-            }
-        }
-        blocked
-    }
-
     /// The writes of the items, and for each item the error if it is none.
     fn requests(&self, items: Vec<Result<BatchItem, ApiError>>) -> (Vec<intent::Request>, Vec<Option<ApiError>>) {
         let received_ms = self.api.clock.wall_ms();
         let mut requests = Vec::with_capacity(items.len());
         let mut first_key = None;
         let refused = (self.index..).zip(items).map(|(index, item)| {
-            if let Ok(BatchItem::Create(_, definition)) = &item
+            if let Ok(BatchItem::Create(_, definition, _)) = &item
                 && let Err(error) = self.api.jobs.require_public_url_for_job(definition)
             {
                 return Some(error);
             }
             let (id, intent) = match item {
-                Ok(BatchItem::Create(Some(id), definition)) => (id, Intent::Create(definition)),
-                Ok(BatchItem::Create(None, definition)) => (self.new_id(index), Intent::Create(definition)),
+                Ok(BatchItem::Create(Some(id), definition, _)) => (id, Intent::Create(definition)),
+                Ok(BatchItem::Create(None, definition, _)) => (self.new_id(index), Intent::Create(definition)),
                 Ok(BatchItem::Delete(id)) => (id, Intent::Delete(Condition::None)),
                 Err(error) => return Some(error),
             };
@@ -472,52 +454,6 @@ impl Batch {
         }
         json
     }
-}
-
-struct BlockedCreate {
-    /// The position among the items that are done together.
-    position: usize,
-    /// `None` if the task would get a random id.
-    id: Option<TaskId>,
-    urls: BlockedUrls,
-}
-
-/// Replaces each of the `blocked` items by its error, unless it repeats the URLs of a stored task.
-async fn refuse_blocked(
-    api: &ApiState,
-    limit: Option<Duration>,
-    blocked: Vec<BlockedCreate>,
-    items: &mut [Result<BatchItem, ApiError>],
-) {
-    let mut checks = Vec::new();
-    for BlockedCreate { position, id, urls } in blocked {
-        checks.push(async move { (position, urls.refuse_unless_stored(api, limit, id.as_ref()).await) });
-    }
-
-    for (position, result) in join_all(checks).await {
-        if let Err(error) = result {
-            items[position] = Err(error);
-        }
-    }
-}
-
-/// The results of [`read_final_health`], by the position of their requests.
-type FinalHealths = BTreeMap<usize, Result<Option<Health>, ApiError>>;
-
-/// Finds out which of the tasks that already existed have finished. Reads nothing for a new task.
-async fn read_finished(
-    api: &ApiState,
-    limit: Option<Duration>,
-    requests: &[intent::Request],
-    written: &[CallResult<Written>],
-) -> FinalHealths {
-    let mut reads = Vec::new();
-    for (position, (request, written)) in requests.iter().zip(written).enumerate() {
-        if matches!(request.intent, Intent::Create(_)) && matches!(written, Ok(Written { is_new: false, .. })) {
-            reads.push(async move { (position, read_final_health(api, limit, &request.id).await) });
-        }
-    }
-    join_all(reads).await.into_iter().collect()
 }
 
 /// `request` is `None` for an invalid item.

@@ -15,6 +15,7 @@ use crate::http::{
     Query, QueryFirst, READS, Routes, Signature, TaskInPath, Upserted, WRITES, WithEtag,
 };
 use crate::v1::bursts::BurstNote;
+use crate::v1::defaults::complete;
 use crate::v1::explain::attach_calendar;
 use crate::v1::reads::read_task;
 use crate::v1::replacement::Replacement;
@@ -23,6 +24,7 @@ use crate::v1::writes::{
     notes_on_ineffective_options, patched_schedule_notes, reword_if_id_taken, write_notes,
 };
 use crate::{ApiState, Shared};
+use xcron_core::form::defaults::Defaults;
 use xcron_core::form::{read, side_effects};
 use xcron_core::intent::{Condition, Intent, Written};
 use xcron_core::task::{TaskState, TaskView};
@@ -89,7 +91,9 @@ async fn create(
         idempotency_key,
         is_dry_run,
     } = options;
-    let (client_id, definition) = read::new_task(&body.bytes, &namespace, api.clock.wall_ms())?;
+    let now_ms = api.clock.wall_ms();
+    let (client_id, mut definition) = read::new_task(&body.bytes, &namespace, now_ms)?;
+    let defaults = Defaults::of(&definition, &body.bytes, now_ms);
     // The body can be large, so free it before waiting for the write.
     drop(body);
     api.jobs.require_public_url_for_job(&definition)?;
@@ -97,6 +101,9 @@ async fn create(
     // If the client chose no id, derive one from its idempotency key, so that a retry finds the same task.
     let is_id_from_key = client_id.is_none() && idempotency_key.is_some();
     let stable_id = client_id.or_else(|| idempotency_key.map(|key| id_from_key(key, &namespace)));
+    if let Some(defaults) = defaults {
+        complete(&api, timeout, stable_id.as_ref(), &mut definition, defaults).await?;
+    }
     checks
         .check(&api, timeout, stable_id.as_ref(), &definition.callback)
         .await?;
