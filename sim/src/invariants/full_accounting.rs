@@ -4,14 +4,14 @@
 use xcron_core::reason::Reason;
 use xcron_core::task::tracking::Execution;
 use xcron_core::task::{
-    Life, LiveFire, MisfirePolicy, Outcome, Overlap, Task as StoredTask, TaskState, Trigger, Verdict,
+    Life, LiveFire, MisfirePolicy, Outcome, Overlap, Phase, Task as StoredTask, TaskState, Trigger, Verdict,
 };
 use xcron_types::v1::ResolvedBy;
 
 use crate::history::{Attempt, Task, Violation, When, true_us};
 use crate::invariants::durable_creates::is_of;
 use crate::invariants::facts::{Facts, Run, broken, due, ms};
-use crate::invariants::job_flow::has_room_from;
+use crate::invariants::job_flow::{has_room_from, stopped_us};
 use crate::invariants::loads::Loads;
 use crate::invariants::no_loss::{LATE_US, RECOVERY_US};
 
@@ -125,11 +125,21 @@ fn overdue(run: &Run<'_>, loads: &Loads<'_>, url: &str, facts: &Facts<'_>, is_bu
         let is_late = promised_us + run.history.skew_ms_max * 1_000 < ended_us;
         is_late && !loads.keep_waiting(url, true_us(at_ms), promised_us, ended_us)
     };
+    // A rerun waits until the job that has timed out has stopped. If that hold has just ended, the state no longer shows it.
+    let may_just_have_waited = |live: &LiveFire| {
+        matches!(
+            live.phase,
+            Phase::Retrying {
+                reason: Reason::JobTimeout,
+                ..
+            }
+        ) && stopped_us(run, facts, live.fire.due_ms, true_us(live.at_ms())) > ended_us
+    };
     // Replays wait for each other, and for every due time of the schedule.
     let live = state
         .live
         .iter()
-        .filter(|live| !live.fire.trigger.is_replay() && !state.is_behind_job(live));
+        .filter(|live| !live.fire.trigger.is_replay() && !state.is_behind_job(live) && !may_just_have_waited(live));
     // What waits for a stopping job is not overdue, but that job's hold can be.
     let holds = state.tracking.holders().filter_map(Execution::holds_until_ms);
     let next = state.next_due_ms.map(|due_ms| due_ms + state.delay_ms);
