@@ -60,7 +60,7 @@ impl Update {
         let mut update = PendingUpdate::new(patch);
         if needs_stored_values(&update.patch) || replacement_body.is_some() {
             let stored = api.auxiliary_client().tasks().get(id).await?;
-            update.complete_from(stored, &self.reset, replacement_body.as_ref())?;
+            update.complete_from(&stored, &self.reset, replacement_body.as_ref())?;
         }
 
         let request = update.request(api, id, self.open_runs);
@@ -118,7 +118,7 @@ impl PendingUpdate {
     /// `--replace-body`.
     fn complete_from(
         &mut self,
-        stored: TaskInfo,
+        stored: &TaskInfo,
         resets: &[Reset],
         replacement_body: Option<&RawJson>,
     ) -> anyhow::Result<()> {
@@ -129,8 +129,8 @@ impl PendingUpdate {
         // A new schedule can cancel running jobs. Remember them, to find out afterwards whether it did.
         self.running_jobs = stored.running.iter().map(|job| job.fire_id.clone()).collect();
 
-        complete_callback(&mut self.patch, &stored, replacement_body)?;
-        complete_schedule(&mut self.patch, &stored, resets)
+        complete_callback(&mut self.patch, stored, replacement_body)?;
+        complete_schedule(&mut self.patch, stored, resets)
     }
 
     /// Builds the request that updates the task `id`. `open_runs` says whether to keep or cancel its unfinished runs.

@@ -1316,7 +1316,7 @@ export interface paths {
         put?: never;
         /**
          * Create a task
-         * @description With an `id` or an `Idempotency-Key`, the request is safe to retry: if the same task already exists, the response is 200 and no second task is created.
+         * @description With an `id` or an `Idempotency-Key`, the request is safe to retry: if the same task already exists, the response is 200 and no second task is created. If that task has finished, it does not run again, and `finished` says how it ended.
          */
         post: operations["postTask"];
         delete?: never;
@@ -2338,6 +2338,8 @@ export interface components {
         BatchResult: {
             /** @description `true` after a successful delete. */
             deleted?: boolean | null;
+            /** @description Present if the same task already exists and has finished, so that it does not run again: `succeeded`, `failed` or `skipped`. */
+            finished?: components["schemas"]["Health"] | null;
             /** @description After a successful delete: whether the callback was sent before the delete. */
             fired?: components["schemas"]["Fired"] | null;
             /** @description The task's id. Absent if the item was invalid. */
@@ -2575,7 +2577,7 @@ export interface components {
             success?: (number | string)[] | null;
             /** @description A condition on the response's JSON body, checked after the status has passed. If it is not met, the attempt fails with the reason `rejected`, and is retried like a 500. */
             success_if?: components["schemas"]["SuccessIf"] | null;
-            /** @description Replace placeholders such as `{{due:%Y-%m-%d}}` in the body, the header values, and the URL's path and query. */
+            /** @description Replace placeholders such as `{{due:%Y-%m-%d}}` in the body, the header values, and the URL's path and query. Default: `true` for a recurring task without `batch`, where unknown placeholders stay as they are, and else `false`. */
             template?: boolean | null;
             /**
              * @description The timeout of one attempt, up to `10m`. Default: the setting `fire.timeout_ms`.
@@ -2618,7 +2620,7 @@ export interface components {
             success?: (number | string)[] | null;
             /** @description A condition on the response's JSON body, checked after the status has passed. If it is not met, the attempt fails with the reason `rejected`, and is retried like a 500. */
             success_if?: components["schemas"]["SuccessIfPatch"] | null;
-            /** @description Replace placeholders such as `{{due:%Y-%m-%d}}` in the body, the header values, and the URL's path and query. */
+            /** @description Replace placeholders such as `{{due:%Y-%m-%d}}` in the body, the header values, and the URL's path and query. Default: `true` for a recurring task without `batch`, where unknown placeholders stay as they are, and else `false`. */
             template?: boolean | null;
             /**
              * @description The timeout of one attempt, up to `10m`. Default: the setting `fire.timeout_ms`.
@@ -3842,7 +3844,7 @@ export interface components {
             paused?: components["schemas"]["PauseRequest"] | null;
             /** @description Runs the task once for each day, business day, week or month. */
             period?: components["schemas"]["PeriodPolicy"] | null;
-            /** @description The progress that an imported task had made in its previous cluster. Set by `xcron import`. */
+            /** @description The progress that an imported task had made in its previous cluster. Set by `xcron import`. Such a copy keeps its body and its due times, so `template` and `anchor` get no default. */
             progress?: components["schemas"]["Progress"] | null;
             /**
              * @description How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`.
@@ -4142,6 +4144,8 @@ export interface components {
             type: number;
         };
         OriginalTaskId: {
+            /** @description Present if the same task already exists and has finished, so that it does not run again: `succeeded`, `failed` or `skipped`. */
+            finished?: components["schemas"]["Health"] | null;
             task_id: string;
         };
         /** @description How a run ended, and whether its failure has since been retried or resolved. */
@@ -5077,7 +5081,7 @@ export interface components {
             after?: string | null;
             /**
              * Format: date-time
-             * @description A time that the runs of `every` are aligned to. Default: when the task was created.
+             * @description A time that the runs of `every` are aligned to. Default: `start_at`, or else when the task was created. It is refused if the task would run before it.
              */
             anchor?: string | null;
             /** @description Run whenever one of these schedules is due, up to 8. Their times and intervals must be whole seconds. */
@@ -5130,7 +5134,7 @@ export interface components {
         ScheduleEntry: {
             /**
              * Format: date-time
-             * @description A time that the runs of `every` are aligned to. Default: when the task was created.
+             * @description A time that the runs of `every` are aligned to. Default: the schedule's `start_at`, or else when the task was created.
              */
             anchor?: string | null;
             /**
@@ -5436,6 +5440,8 @@ export interface components {
         };
         /** @description A task's id and revision after a write. */
         TaskRevision: {
+            /** @description Present if the same task already exists and has finished, so that it does not run again: `succeeded`, `failed` or `skipped`. */
+            finished?: components["schemas"]["Health"] | null;
             /** @description The task's id. */
             id: string;
             /** @description Effects on runs that you may not expect, in sentences. Omitted if there are none. */
@@ -5601,6 +5607,8 @@ export interface components {
         WriteResponse: {
             /** @description In a dry run of a write to a task that exists: what would change. */
             diff?: components["schemas"]["TaskDiff"] | null;
+            /** @description Present if the same task already exists and has finished, so that it does not run again: `succeeded`, `failed` or `skipped`. */
+            finished?: components["schemas"]["Health"] | null;
             /** @description The task's id. Null only in a dry run of a task without one. */
             id: string | null;
             /** @description Dry run only: the next runs. */
@@ -10884,7 +10892,7 @@ export interface operations {
                  * @example order-4711
                  */
                 "Idempotency-Key"?: string;
-                /** @description With `true`, the task comes from an export, and its `content_type` and headers may exceed the limits for new tasks. Ignored for a token that is restricted to one namespace. */
+                /** @description With `true`, the task comes from an export, and is stored even if the node blocks its IP address. Except in a batch, or with a token that is restricted to one namespace, its `content_type` and headers may also exceed the limits for new tasks. */
                 "Xcron-Import"?: string;
             };
             path?: never;
@@ -11120,7 +11128,7 @@ export interface operations {
                  * @example order-4711
                  */
                 "Idempotency-Key"?: string;
-                /** @description With `true`, the task comes from an export, and its `content_type` and headers may exceed the limits for new tasks. Ignored for a token that is restricted to one namespace. */
+                /** @description With `true`, the task comes from an export, and is stored even if the node blocks its IP address. Except in a batch, or with a token that is restricted to one namespace, its `content_type` and headers may also exceed the limits for new tasks. */
                 "Xcron-Import"?: string;
             };
             path: {
@@ -13451,7 +13459,7 @@ export interface operations {
                 dry_run?: boolean;
             };
             header?: {
-                /** @description With `true`, the task comes from an export, and its `content_type` and headers may exceed the limits for new tasks. Ignored for a token that is restricted to one namespace. */
+                /** @description With `true`, the task comes from an export, and is stored even if the node blocks its IP address. Except in a batch, or with a token that is restricted to one namespace, its `content_type` and headers may also exceed the limits for new tasks. */
                 "Xcron-Import"?: string;
             };
             path: {
@@ -13585,6 +13593,8 @@ export interface operations {
                  * @example order-4711
                  */
                 "Idempotency-Key"?: string;
+                /** @description With `true`, the task comes from an export, and is stored even if the node blocks its IP address. Except in a batch, or with a token that is restricted to one namespace, its `content_type` and headers may also exceed the limits for new tasks. */
+                "Xcron-Import"?: string;
             };
             path?: never;
             cookie?: never;
@@ -14377,9 +14387,21 @@ export interface operations {
                 };
                 content?: never;
             };
-            /** @description The run has failed, and the task ends. */
+            /** @description The run has failed, and is not retried. The task goes on. */
             410: {
                 headers: {
+                    /** @description With `abort-message`, this run is not retried. */
+                    "webhook-delivery"?: string;
+                    /** @description How many transactional timers of a backlog an SDK offers to take in one request. */
+                    "xcron-batch-max"?: string;
+                    /** @description With `true` and the status 429, nothing was done: a one-shot is sent again without using up an attempt. */
+                    "xcron-busy"?: string;
+                    /** @description With `true`, even a successful response is kept with the run, unless `capture` is `never`. */
+                    "xcron-capture"?: string;
+                    /** @description The milliseconds that an SDK spent on a transactional timer. A much slower response shows a queue. */
+                    "xcron-handler-ms"?: string;
+                    /** @description With `true`, the task ends after this attempt. */
+                    "xcron-stop"?: string;
                     [name: string]: unknown;
                 };
                 content?: never;

@@ -314,7 +314,9 @@ class Callback(TypedDict):
     """A condition on the response's JSON body, checked after the status has passed. If it is not met, the attempt
     fails with the reason `rejected`, and is retried like a 500."""
     template: NotRequired[bool | None]
-    """Replace placeholders such as `{{due:%Y-%m-%d}}` in the body, the header values, and the URL's path and query."""
+    """Replace placeholders such as `{{due:%Y-%m-%d}}` in the body, the header values, and the URL's path and query.
+    Default: `true` for a recurring task without `batch`, where unknown placeholders stay as they are, and else
+    `false`."""
     timeout: NotRequired[str | timedelta | None]
     """The timeout of one attempt, up to `10m`. Default: the setting `fire.timeout_ms`."""
     url: str
@@ -362,7 +364,9 @@ class CallbackPatch(TypedDict):
     """A condition on the response's JSON body, checked after the status has passed. If it is not met, the attempt
     fails with the reason `rejected`, and is retried like a 500."""
     template: NotRequired[bool | None]
-    """Replace placeholders such as `{{due:%Y-%m-%d}}` in the body, the header values, and the URL's path and query."""
+    """Replace placeholders such as `{{due:%Y-%m-%d}}` in the body, the header values, and the URL's path and query.
+    Default: `true` for a recurring task without `batch`, where unknown placeholders stay as they are, and else
+    `false`."""
     timeout: NotRequired[str | timedelta | None]
     """The timeout of one attempt, up to `10m`. Default: the setting `fire.timeout_ms`."""
     url: NotRequired[str | None]
@@ -457,7 +461,8 @@ class NewTask(TypedDict):
     period: NotRequired[PeriodPolicy | None]
     """Runs the task once for each day, business day, week or month."""
     progress: NotRequired[Progress | None]
-    """The progress that an imported task had made in its previous cluster. Set by `xcron import`."""
+    """The progress that an imported task had made in its previous cluster. Set by `xcron import`. Such a copy keeps
+    its body and its due times, so `template` and `anchor` get no default."""
     retention: NotRequired[str | timedelta | None]
     """How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`."""
     retry: NotRequired[RetryPreset | Retry | None]

@@ -34,7 +34,8 @@ class ScheduleEntry(TypedDict):
     """One of the schedules in `any`. Set exactly one of `cron`, `at` and `every`."""
 
     anchor: NotRequired[str | datetime | None]
-    """A time that the runs of `every` are aligned to. Default: when the task was created."""
+    """A time that the runs of `every` are aligned to. Default: the schedule's `start_at`, or else when the task was
+    created."""
     at: NotRequired[str | datetime | None]
     """A single time."""
     cron: NotRequired[str | None]
@@ -75,7 +76,8 @@ class Schedule(TypedDict):
     after: NotRequired[str | timedelta | None]
     """Run once, this long after the task is accepted."""
     anchor: NotRequired[str | datetime | None]
-    """A time that the runs of `every` are aligned to. Default: when the task was created."""
+    """A time that the runs of `every` are aligned to. Default: `start_at`, or else when the task was created. It is
+    refused if the task would run before it."""
     any: NotRequired[Sequence[ScheduleEntry] | None]
     """Run whenever one of these schedules is due, up to 8. Their times and intervals must be whole seconds."""
     at: NotRequired[str | datetime | None]

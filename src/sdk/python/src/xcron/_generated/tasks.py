@@ -42,6 +42,10 @@ Fired: TypeAlias = Literal["no", "yes", "maybe"]
 """Whether a deleted task's callback was sent. Refers to the latest run that was due, or to the next run if none
 was. `no`: no request was sent, and none ever will be. `yes`: a response was recorded, whatever its status.
 `maybe`: a request may have been sent, and may still arrive."""
+Health: TypeAlias = Literal["scheduled", "running", "retrying", "failing", "paused", "succeeded", "failed", "skipped"]
+"""How a task is doing. A pending task has the first that applies of `running` (a long job), `paused`, `failing`
+(it is recurring and its last finished run failed), `retrying` and `scheduled`. A finished task is
+`succeeded`, `failed` or `skipped`, by its last run."""
 
 
 class CancelRunRequest(TypedDict):
@@ -99,10 +103,6 @@ class FieldError(TypedDict):
     """The field, as a JSON pointer such as `/callback/url`."""
 
 
-Health: TypeAlias = Literal["scheduled", "running", "retrying", "failing", "paused", "succeeded", "failed", "skipped"]
-"""How a task is doing. A pending task has the first that applies of `running` (a long job), `paused`, `failing`
-(it is recurring and its last finished run failed), `retrying` and `scheduled`. A finished task is
-`succeeded`, `failed` or `skipped`, by its last run."""
 KindFilter: TypeAlias = Literal["periodic", "one_shot"]
 """The kind of schedule that a listed task must have."""
 
@@ -212,17 +212,6 @@ TaskStatus: TypeAlias = Literal["pending", "finished"]
 """`pending`: the task has runs left, or runs in progress. `finished`: every run has an outcome."""
 
 
-class TaskRevision(TypedDict):
-    """A task's id and revision after a write."""
-
-    id: str
-    """The task's id."""
-    notes: NotRequired[list[str]]
-    """Effects on runs that you may not expect, in sentences. Omitted if there are none."""
-    revision: int
-    """The version of the task's definition, starting at 1."""
-
-
 class TouchRequest(TypedDict):
     """Reschedules the next run. Exactly one field is required."""
 
@@ -230,6 +219,20 @@ class TouchRequest(TypedDict):
     """The new time, as a delay from now."""
     at: NotRequired[str | datetime | None]
     """The new time."""
+
+
+class TaskRevision(TypedDict):
+    """A task's id and revision after a write."""
+
+    finished: NotRequired[Health | None]
+    """Present if the same task already exists and has finished, so that it does not run again: `succeeded`, `failed`
+    or `skipped`."""
+    id: str
+    """The task's id."""
+    notes: NotRequired[list[str]]
+    """Effects on runs that you may not expect, in sentences. Omitted if there are none."""
+    revision: int
+    """The version of the task's definition, starting at 1."""
 
 
 class ExplainQuery(TypedDict):
@@ -448,6 +451,9 @@ class BatchResult(TypedDict):
 
     deleted: NotRequired[bool | None]
     """`true` after a successful delete."""
+    finished: NotRequired[Health | None]
+    """Present if the same task already exists and has finished, so that it does not run again: `succeeded`, `failed`
+    or `skipped`."""
     fired: NotRequired[Fired | None]
     """After a successful delete: whether the callback was sent before the delete."""
     id: NotRequired[str | None]
