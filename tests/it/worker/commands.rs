@@ -73,6 +73,6 @@ async fn waiting_follows_its_own_run_of_a_plain_callback() {
     let mut sent: Vec<String> = sink.arrivals().into_iter().map(|arrival| arrival.fire).collect();
     sent.dedup();
     assert_eq!((&ids[..2], &ids[2]), (&sent[..], &sent[0]));
-    ends(&task("run gone --wait"), 1, "failed: gone");
+    ends(&task("run gone --wait"), 1, "failed: http_410");
     ends(&task("run flaky gone --wait"), 2, "exactly one");
 }

@@ -80,7 +80,6 @@ def create_tasks(shop: str) -> None:
         callback={
             "url": f"{shop}/clear",
             "sign_with": "shop",
-            "template": True,
             "body": {"day": "{{period}}"},
             "completion": {"timeout": "2h", "heartbeat": "1m", "rerun": True},
         },
