@@ -254,4 +254,7 @@ pub trait LeaderHints: Send + Sync + 'static {
 
     /// The newest release (`core/release.rs`) that all known nodes can read, including nodes that have just disappeared.
     fn release(&self) -> u16;
+
+    /// Whether [`Self::release`] accounts for this node. After a restart, gossip knows nothing of a node that is down.
+    fn knows(&self, node: NodeId) -> bool;
 }

@@ -11,11 +11,13 @@
 //! | [`ApplyRule::TrackRuns`] | 0.3.0 | Tasks have no [`crate::task::tracking`], and output has no quota |
 //! | [`ApplyRule::KeepLedgers`] | 0.4.0 | A period ledger has no metadata, and is discarded when its task loses `period` |
 //! | [`ApplyRule::KeepCauses`] | 0.5.0 | The response that explains an open failure is evicted like any other |
+//! | [`ApplyRule::KeepWork`] | 0.7.0 | Open failures are forgotten after a time, or when there are many |
 //!
-//! Every leader turns all rules on in its [first entry](first_entry_of_leader). So code that decides, proposes or reads
-//! on a leader never asks for a rule. Only code that applies entries does, through `Batch::follows`. A leader of
-//! 0.6.0 turns the rules on a moment later, so even its entries may apply by the rules of 0.1.0, and a rule may begin
-//! in the middle of a batch.
+//! Every leader turns the rules of the previous release on in its [first entry](first_entry_of_leader), and the last
+//! rule as soon as every node runs this release. Code that decides, proposes or reads on a leader asks only
+//! [`is_upgraded`], before it writes anything that the previous release cannot read. Code that applies entries asks
+//! `Batch::follows`. A leader of 0.6.0 turns its rules on a moment after its first entry, so even its entries may apply
+//! by the rules of 0.1.0, and a rule may begin in the middle of a batch.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -30,8 +32,7 @@ mod ledgers;
 #[cfg(test)]
 mod tests;
 
-#[cfg(any(test, feature = "testing"))]
-pub use batch::has_begun_current_rules;
+pub use batch::is_upgraded;
 
 /// A change in how operations apply. The module's table describes each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -40,10 +41,17 @@ pub(crate) enum ApplyRule {
     TrackRuns,
     KeepLedgers,
     KeepCauses,
+    KeepWork,
 }
 
 impl ApplyRule {
-    const ALL: [Self; 4] = [Self::ListRuns, Self::TrackRuns, Self::KeepLedgers, Self::KeepCauses];
+    const ALL: [Self; 5] = [
+        Self::ListRuns,
+        Self::TrackRuns,
+        Self::KeepLedgers,
+        Self::KeepCauses,
+        Self::KeepWork,
+    ];
 
     /// Whether the rule applies from `op` on, including `op` itself.
     fn begins_with(self, op: &Op<'_>) -> bool {
@@ -66,7 +74,10 @@ impl ApplyRule {
                 Op::Tracking(_) | Op::ChangeSchedule(..) | Op::Period(_) | Op::Ledger(_)
             ),
             Self::KeepLedgers => matches!(op, Op::Ledger(_)) || Self::KeepCauses.begins_with(op),
-            Self::KeepCauses => matches!(op, Op::Tracking(op) if matches!(**op, TrackingOp::KeepCauses)),
+            Self::KeepCauses => {
+                matches!(op, Op::Tracking(op) if matches!(**op, TrackingOp::KeepCauses | TrackingOp::KeepWork))
+            }
+            Self::KeepWork => matches!(op, Op::Tracking(op) if matches!(**op, TrackingOp::KeepWork)),
         }
     }
 
@@ -77,6 +88,7 @@ impl ApplyRule {
             Self::TrackRuns => (GroupTracking::KIND, ""),
             Self::KeepLedgers => (AuxKind::LedgersKept, ""),
             Self::KeepCauses => (AuxKind::Tracking, "causes"),
+            Self::KeepWork => (AuxKind::Tracking, "work"),
         };
         let order = order.into();
         AuxKey { kind, order, home }
@@ -86,7 +98,7 @@ impl ApplyRule {
         match self {
             // This marker later holds the group's counters.
             Self::TrackRuns => GroupTracking::default().encode(),
-            Self::ListRuns | Self::KeepLedgers | Self::KeepCauses => stored::versioned(ROW_V1, &()),
+            Self::ListRuns | Self::KeepLedgers | Self::KeepCauses | Self::KeepWork => stored::versioned(ROW_V1, &()),
         }
     }
 }
@@ -96,14 +108,15 @@ pub fn first_entry_of_leader(group: GroupId, node: NodeId) -> EncodedOps {
     let mut ops = EncodedOps::one(&Op::Lead { node });
     // No rule concerns the directory's group, which has no tasks.
     if group != GroupId::DIRECTORY {
-        ops.push(&begin_current_rules());
+        ops.push(&Op::Tracking(Box::new(TrackingOp::KeepCauses)));
     }
     ops
 }
 
-/// The operation that turns on every rule of this release. Repeating it changes nothing.
+/// The operation that turns on every rule of this release. Repeating it changes nothing. The previous release
+/// cannot read it.
 pub fn begin_current_rules() -> Op<'static> {
-    Op::Tracking(Box::new(TrackingOp::KeepCauses))
+    Op::Tracking(Box::new(TrackingOp::KeepWork))
 }
 
 /// Remembers which rules a store's group is known to follow, to save a read for each batch.

@@ -2,7 +2,7 @@
 //!
 //! A replica stops at an operation or a section that it cannot read, and a node takes an unknown request for damaged
 //! bytes. So each node announces a release by gossip, and may write only what the oldest announced release reads and
-//! applies alike. The previous release reads everything that this one writes, so nothing waits for an upgrade yet.
+//! applies alike. Each group records the end of an upgrade in its log (`history.rs`).
 
 /// The number of this release, 0.7.0.
 pub const RELEASE: u16 = 7;

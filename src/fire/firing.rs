@@ -13,6 +13,7 @@ use crate::group::GroupFiring;
 use crate::metrics::Metrics;
 use crate::windows::Windows;
 use xcron_cluster::raft::Group;
+use xcron_cluster::router::LeaderHints;
 use xcron_runtime::blocking::Blocking;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::failure::Failure;
@@ -26,6 +27,8 @@ pub struct FiringParts {
     /// The windows, which the state machines update too.
     pub windows: Windows,
     pub dispatcher: Dispatcher,
+    /// Knows which releases the nodes run.
+    pub nodes: Arc<dyn LeaderHints>,
     pub clock: Arc<dyn Clock>,
     pub trusted_clock: TrustedClock,
     /// Stops the node after a fault of the store.
@@ -98,6 +101,7 @@ fn group_firing(parts: &FiringParts, group: Group) -> GroupFiring {
         group,
         windows: parts.windows.clone(),
         dispatcher: parts.dispatcher.clone(),
+        nodes: parts.nodes.clone(),
         clock: parts.clock.clone(),
         trusted_clock: parts.trusted_clock.clone(),
         failure: parts.failure.clone(),

@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use crate::dispatch::{Dispatcher, Queued};
 use crate::metrics::Metrics;
+use crate::upgrade::{try_upgrade, upgrade_when_possible};
 use crate::window::{Next, Refill, Ticket, Window, next_page_start};
 use crate::windows::Windows;
 use xcron_cluster::raft::{Group, Leadership};
+use xcron_cluster::router::LeaderHints;
 use xcron_core::features::jobs::JobWatch;
 use xcron_core::op::{EncodedOps, Op};
 use xcron_runtime::blocking::Blocking;
@@ -39,6 +41,8 @@ pub struct GroupFiring {
     pub group: Group,
     pub windows: Windows,
     pub dispatcher: Dispatcher,
+    /// Knows which releases the nodes run.
+    pub nodes: Arc<dyn LeaderHints>,
     pub clock: Arc<dyn Clock>,
     pub trusted_clock: TrustedClock,
     /// Stops the node after a fault of the store.
@@ -99,12 +103,18 @@ impl GroupFiring {
 
     /// Fires the tasks of the group under one leadership, and drops expired records. Ends only after a fault of the store.
     async fn lead(&self, lead: Leadership) -> StoreError {
+        // This comes first, so that even the first runs of a new cluster follow this release's rules.
+        if let Err(fault) = try_upgrade(&self.group, self.nodes.as_ref()).await {
+            return fault;
+        }
+
         self.dispatcher.note_leading();
         tokio::select! {
             biased;
             fault = self.fire(lead) => fault,
             fault = self.keep_low_water(lead) => fault,
             fault = self.end_overdue_jobs(lead) => fault,
+            fault = upgrade_when_possible(&self.group, self.nodes.as_ref()) => fault,
             never = self.expire() => never,
         }
     }

@@ -18,6 +18,7 @@ pub mod scrub;
 mod speeds;
 pub mod test_clock;
 pub mod throttle;
+mod upgrade;
 pub mod window;
 pub mod windows;
 

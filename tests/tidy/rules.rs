@@ -135,6 +135,7 @@ const MARKERS: &[&str] = &[
     "AuxKind::Recording",
     "AuxKind::LedgersKept",
     "TrackingOp::KeepCauses",
+    "TrackingOp::KeepWork",
     "TrackingOp::Start",
     "RunsOp::Start",
 ];

@@ -59,6 +59,10 @@ impl LeaderHints for Nodes {
         let releases = view.members.values().map(|member| member.facts.commands);
         releases.min().unwrap_or(RELEASE)
     }
+
+    fn knows(&self, node: NodeId) -> bool {
+        self.0.borrow().members.contains_key(&node)
+    }
 }
 
 impl Routes {
@@ -113,5 +117,9 @@ impl LeaderHints for Routes {
 
     fn release(&self) -> u16 {
         self.gossip().release()
+    }
+
+    fn knows(&self, node: NodeId) -> bool {
+        self.gossip().knows(node)
     }
 }

@@ -45,6 +45,10 @@ impl LeaderHints for Arc<Hints> {
     fn release(&self) -> u16 {
         RELEASE
     }
+
+    fn knows(&self, _node: NodeId) -> bool {
+        true
+    }
 }
 
 struct Both(Groups, Replicas);

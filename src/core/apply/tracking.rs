@@ -77,7 +77,7 @@ impl<V: View> Batch<'_, V> {
     pub(crate) fn apply_tracking_op(&mut self, op: &TrackingOp) -> Result<Reply, V::Error> {
         match *op {
             // These need no handler. `Batch::apply` turns their rules on before this call, and parks the run after it.
-            TrackingOp::Start | TrackingOp::KeepCauses | TrackingOp::Park(_) => Ok(Reply::Done),
+            TrackingOp::Start | TrackingOp::KeepCauses | TrackingOp::KeepWork | TrackingOp::Park(_) => Ok(Reply::Done),
 
             // A freeze makes the Raft group refuse writes and stop sending callbacks. It proceeds in stages.
             TrackingOp::Freeze(stage) => self.advance_freeze(stage),

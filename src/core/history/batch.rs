@@ -45,13 +45,8 @@ pub(super) fn is_stored<V: View>(rule: ApplyRule, view: &V) -> Result<bool, V::E
     Ok(has_marker)
 }
 
-/// Whether the group behind `view` has applied [`super::begin_current_rules`].
-#[cfg(any(test, feature = "testing"))]
-pub fn has_begun_current_rules<V: View>(view: &V) -> Result<bool, V::Error> {
-    for rule in ApplyRule::ALL {
-        if !is_stored(rule, view)? {
-            return Ok(false);
-        }
-    }
-    Ok(true)
+/// Whether the group behind `view` has applied [`super::begin_current_rules`], so that all of its replicas run this
+/// release.
+pub fn is_upgraded<V: View>(view: &V) -> Result<bool, V::Error> {
+    is_stored(ApplyRule::KeepWork, view)
 }

@@ -16,10 +16,15 @@ fn rules_after(ops: &[Op<'_>]) -> Vec<ApplyRule> {
 }
 
 #[test]
-fn the_first_entry_of_a_leader_turns_on_every_rule() {
+fn the_first_entry_of_a_leader_turns_on_every_rule_that_the_previous_release_has() {
     let entry = crate::op::join([first_entry_of_leader(GroupId(0), 1)].iter());
 
-    assert_eq!(rules_after(&decode(&entry).expect("valid")), ApplyRule::ALL);
+    assert_eq!(rules_after(&decode(&entry).expect("valid")), ApplyRule::ALL[..4]);
+}
+
+#[test]
+fn one_operation_turns_on_every_rule() {
+    assert_eq!(rules_after(&[begin_current_rules()]), ApplyRule::ALL);
 }
 
 #[test]
@@ -51,6 +56,7 @@ fn the_markers_are_frozen() {
         (12, vec![], vec![1, 0, 0]),
         (20, vec![], vec![1]),
         (12, b"causes".to_vec(), vec![1]),
+        (12, b"work".to_vec(), vec![1]),
     ];
     assert_eq!(markers, expected);
 }

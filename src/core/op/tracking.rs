@@ -60,7 +60,7 @@ pub enum TrackingOp {
         run: ParkedRun,
         at_ms: u64,
     },
-    /// Turns on all rules of [`crate::history`].
+    /// Turns on all rules of [`crate::history`] up to the one with this name.
     KeepCauses,
     /// Stores the live output of a running job, which the leader is about to end without a final report.
     SaveOutput {
@@ -76,6 +76,8 @@ pub enum TrackingOp {
         namespace: String,
         attempts: Vec<(TaskKey, AttemptKey)>,
     },
+    /// Turns on all rules of [`crate::history`].
+    KeepWork,
 }
 
 /// Describes the worker that sent a job's report. Also sent between nodes.
@@ -175,6 +177,7 @@ impl TrackingOp {
             | Self::RaiseGeneration(_)
             | Self::Freeze(_)
             | Self::KeepCauses
+            | Self::KeepWork
             | Self::SaveOutput { .. }
             | Self::DropOutput { .. }
             | Self::Position { .. } => None,

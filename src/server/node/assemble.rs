@@ -69,16 +69,24 @@ impl Node {
         let origins = MemberOrigins::new(&config, &world);
         let shared = (&space, report_urls(&config, &world, secret, origins.clone()));
         let dispatcher = dispatcher(&config, &world, &groups, &windows, shared, &trusted_clock, &failure);
-        let firing = firing_parts(&config, &world, &windows, &dispatcher, &trusted_clock, &failure);
-        let firing = Firing::start(firing, hosted);
-        maintain_store(&config, &world, &groups, &space, &failure, &mut watches);
-        let replicas = replicas(&config, &groups, &dispatcher, space.clone(), &trusted_clock);
-        maintain_runs(&config, &replicas, &failure, &mut watches);
         let routes = Routes {
             direct: call,
             links: Arc::default(),
             view: world.view.clone(),
         };
+        let firing = firing_parts(
+            &config,
+            &world,
+            &windows,
+            &dispatcher,
+            &routes,
+            &trusted_clock,
+            &failure,
+        );
+        let firing = Firing::start(firing, hosted);
+        maintain_store(&config, &world, &groups, &space, &failure, &mut watches);
+        let replicas = replicas(&config, &groups, &dispatcher, space.clone(), &trusted_clock);
+        maintain_runs(&config, &replicas, &failure, &mut watches);
         let router = Arc::new(router(&world, &replicas, &routes, &trusted_clock));
         let directory = follow_directory(&world, &router, &replicas, &dispatcher, &mut watches);
         compact_logs(&groups, space.clone(), &directory, &mut watches);
@@ -424,12 +432,14 @@ fn firing_parts<P>(
     world: &World<P>,
     windows: &Windows,
     dispatcher: &Dispatcher,
+    routes: &Routes,
     trusted_clock: &TrustedClock,
     failure: &Failure,
 ) -> firing::FiringParts {
     firing::FiringParts {
         windows: windows.clone(),
         dispatcher: dispatcher.clone(),
+        nodes: Arc::new(routes.clone()),
         clock: world.clock.clone(),
         trusted_clock: trusted_clock.clone(),
         failure: failure.clone(),
