@@ -34,6 +34,7 @@ mod lifecycle;
 pub(crate) mod outcomes;
 mod parked;
 pub(crate) mod replay;
+mod run_failures;
 mod schedule;
 mod spent;
 #[cfg(any(test, feature = "testing"))]
@@ -67,6 +68,7 @@ impl<V: View> Batch<'_, V> {
             (Some(before), _) => {
                 self.track(op, &before)?;
                 self.update_parked_runs(before.key, &before.parked, op)?;
+                self.update_run_failures(before.key, op, reply)?;
             }
             (None, Some(key)) => self.advance_ledger(key, op.bare(), usize::MAX)?,
             (None, None) => {}

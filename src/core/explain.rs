@@ -368,10 +368,15 @@ fn live(live: &LiveFire, state: &TaskState, language: Language) -> String {
         Phase::Retrying { at_ms, reason, .. } => {
             let next = if state.is_held(live) {
                 language.t("It will be retried when the task is resumed.")
-            } else if state.tracking.parked.iter().any(|run| run.fire == live.fire) {
-                language
-                    .t("It will be retried within a minute once its receiver works again, and at {} at the latest.")
-                    .with(rfc3339_ms(at_ms))
+            } else if let Some(parked) = state.tracking.parked.iter().find(|run| run.fire == live.fire) {
+                let text = if parked.resumes_promptly(state) {
+                    language
+                        .t("It will be retried within a minute once its receiver works again, and at {} at the latest.")
+                } else {
+                    language
+                        .t("It will be retried at {} at the latest, or sooner if other requests to its path succeed.")
+                };
+                text.with(rfc3339_ms(at_ms))
             } else {
                 language.t("It will be retried at {}.").with(rfc3339_ms(at_ms))
             };

@@ -7,7 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::op::AttemptResult;
 use crate::reason::{NoAnswer, Reason};
+use crate::task::run_failures::is_timeout;
 use crate::task::{GONE, Success};
+
+mod plan;
+
+pub use plan::{Attempted, RetryDecision, RetryPlan};
 
 /// Longest delay that `Retry-After` can ask for, in milliseconds: one day.
 pub const RETRY_AFTER_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
@@ -20,6 +25,7 @@ pub const AGE_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1_000;
 
 /// After a timeout, a persistent run waits this many times as long again, because its handler may still be running.
 const TIMEOUTS_TO_REST: u64 = 3;
+const REST_AFTER_TIMEOUT_MS_MAX: u64 = 60_000;
 
 /// The result of one attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,13 +77,32 @@ impl TargetAnswer {
     }
 
     /// The least delay before the next attempt of a persistent run, after an attempt that took `elapsed_ms`.
-    pub fn persistent_rest_ms(&self, elapsed_ms: u64) -> u64 {
-        // A gateway reports its own timeout as 504, or as 524 in the case of Cloudflare.
-        let has_timed_out = matches!(self.reason(), Reason::None(NoAnswer::Timeout) | Reason::Http(504 | 524));
-        if has_timed_out {
-            self.retry_after_ms().max(elapsed_ms.saturating_mul(TIMEOUTS_TO_REST))
-        } else {
-            self.retry_after_ms()
+    fn persistent_rest_ms(&self, elapsed_ms: u64) -> u64 {
+        if !is_timeout(self.reason()) {
+            return self.retry_after_ms();
+        }
+
+        let rest_ms = elapsed_ms
+            .saturating_mul(TIMEOUTS_TO_REST)
+            .min(REST_AFTER_TIMEOUT_MS_MAX);
+        rest_ms.max(self.retry_after_ms())
+    }
+
+    /// The run's result, if this response ends the run under every retry policy.
+    fn final_result(&self, success: &Success) -> Option<AttemptResult> {
+        let (code, wish, is_success) = match *self {
+            Self::Status { code, wish, .. } => (code, wish, success.includes(code)),
+            Self::Rejected { code, wish, .. } => (code, wish, false),
+            Self::None { .. } => return None,
+        };
+
+        match wish {
+            Wish::EndTask if is_success => Some(AttemptResult::DeliveredLast),
+            _ if is_success => Some(AttemptResult::Delivered),
+            Wish::EndTask => Some(AttemptResult::Stop),
+            Wish::EndFire => Some(AttemptResult::Failed),
+            Wish::Nothing if code == GONE && matches!(self, Self::Status { .. }) => Some(AttemptResult::Failed),
+            Wish::Nothing => None,
         }
     }
 
@@ -128,15 +153,15 @@ impl Default for RetryPolicy {
 
 /// A fire that had an attempt, as far as the decision needs it.
 #[derive(Clone, Copy, Debug)]
-pub struct Tried<'a> {
+struct Tried<'a> {
     /// Number of the attempt, from 1.
-    pub attempt: u16,
+    attempt: u16,
     /// When the first attempt was due, in milliseconds since the Unix epoch.
-    pub due_ms: u64,
+    due_ms: u64,
     /// The start of the next fire, if that one waits for the outcome of this one. In milliseconds since the Unix epoch.
-    pub next_from_ms: Option<u64>,
+    next_from_ms: Option<u64>,
     /// The statuses that the task accepts.
-    pub success: &'a Success,
+    success: &'a Success,
 }
 
 impl RetryPolicy {
@@ -195,12 +220,11 @@ impl RetryPolicy {
         ),
     ];
 
-    /// This default policy of a node, for a task with a fixed delay of `delay_ms` or without one.
+    /// This default policy, for a task with a fixed delay of `delay_ms` or without one.
     ///
     /// The standard backoff grows to minutes, so a job that polls every few seconds would stay silent long after its
     /// receiver is back. Such a job is retried for the same ten minutes, but as often as it would otherwise run.
-    #[must_use]
-    pub fn for_fixed_delay(self, delay_ms: Option<u64>) -> Self {
+    fn for_fixed_delay(self, delay_ms: Option<u64>) -> Self {
         match delay_ms {
             Some(delay_ms) if self == Self::STANDARD && delay_ms < self.delay_max_ms => Self {
                 attempts_max: ATTEMPTS_MAX,
@@ -212,44 +236,10 @@ impl RetryPolicy {
         }
     }
 
-    /// Decides after an attempt that ended at `now_ms` with `answer`.
-    pub fn decide(&self, tried: Tried<'_>, answer: &TargetAnswer, now_ms: u64, random: u64) -> AttemptResult {
-        self.decide_timed(tried, answer, 0, now_ms, random)
-    }
-
-    /// Like [`Self::decide`], for an attempt that took `elapsed_ms`, which a persistent policy needs after a timeout.
-    pub fn decide_timed(
-        &self,
-        tried: Tried<'_>,
-        answer: &TargetAnswer,
-        elapsed_ms: u64,
-        now_ms: u64,
-        random: u64,
-    ) -> AttemptResult {
-        match answer {
-            TargetAnswer::Status { code, wish, .. } if tried.success.includes(*code) => {
-                return match wish {
-                    Wish::EndTask => AttemptResult::DeliveredLast,
-                    Wish::EndFire | Wish::Nothing => AttemptResult::Delivered,
-                };
-            }
-            TargetAnswer::Status {
-                wish: Wish::EndTask, ..
-            }
-            | TargetAnswer::Rejected {
-                wish: Wish::EndTask, ..
-            } => return AttemptResult::Stop,
-            TargetAnswer::Status { code: GONE, .. }
-            | TargetAnswer::Status {
-                wish: Wish::EndFire, ..
-            }
-            | TargetAnswer::Rejected {
-                wish: Wish::EndFire, ..
-            } => return AttemptResult::Failed,
-            TargetAnswer::Status { .. } | TargetAnswer::Rejected { .. } | TargetAnswer::None { .. } => {}
-        }
-        if self.is_persistent() {
-            return self.persist(tried, answer.persistent_rest_ms(elapsed_ms), now_ms, random);
+    /// Decides after an attempt that ended at `now_ms` with `answer`, for a policy that counts attempts.
+    fn decide(&self, tried: Tried<'_>, answer: &TargetAnswer, now_ms: u64, random: u64) -> AttemptResult {
+        if let Some(result) = answer.final_result(tried.success) {
+            return result;
         }
 
         let delay_ms = self.delay_ms(tried.attempt, random).max(answer.retry_after_ms());
@@ -261,28 +251,6 @@ impl RetryPolicy {
             return AttemptResult::Failed;
         }
         AttemptResult::Retry { at_ms }
-    }
-
-    /// Schedules the retry of a persistent run, at least `rest_ms` from now. The last attempt comes exactly at the run's
-    /// deadline, so that the run can recover until then.
-    fn persist(&self, tried: Tried<'_>, rest_ms: u64, now_ms: u64, random: u64) -> AttemptResult {
-        let mut deadline_ms = tried.due_ms.saturating_add(self.age_max_ms);
-        if let Some(next_run_ms) = tried.next_from_ms {
-            deadline_ms = deadline_ms.min(next_run_ms.saturating_add(self.delay_max_ms));
-        }
-        if tried.attempt >= self.attempts_max || now_ms.saturating_add(rest_ms) >= deadline_ms {
-            return AttemptResult::Failed;
-        }
-
-        // Early attempts raise the count, but must not lengthen the backoff, so the run's age bounds the delay too.
-        let age_ms = now_ms.saturating_sub(tried.due_ms);
-        let for_age_ms = self
-            .first_delay_ms
-            .saturating_add(age_ms.saturating_mul(self.factor_percent.into()) / 100);
-        let delay_ms = self.delay_ms(tried.attempt, random).min(for_age_ms).max(rest_ms);
-        AttemptResult::Retry {
-            at_ms: now_ms.saturating_add(delay_ms).min(deadline_ms),
-        }
     }
 
     /// Delay after this attempt: exponential and bounded, with a random part.

@@ -3,6 +3,7 @@
 //! `core/stored/` has their stored bytes; `core/apply/` has the operations that change them.
 
 mod alerted;
+mod api;
 mod callback;
 mod definition;
 mod detail;
@@ -22,6 +23,7 @@ pub mod parked;
 mod pause;
 mod policy;
 mod retrying;
+pub mod run_failures;
 mod sdk_timer;
 pub mod secret;
 mod start;
@@ -32,6 +34,7 @@ pub mod testing;
 pub mod tracking;
 
 pub use alerted::{AlertMarks, Alerted, DurationCondition, RuleId};
+pub use api::Api;
 pub use callback::{BodyForm, Callback, OnResult, SEALED, Success};
 pub use definition::{Bounds, CalendarUse, Definition, Exclusion, Schedule};
 pub use detail::{AttemptDetail, AttemptKey, Captured, StoredReport};

@@ -158,8 +158,8 @@ pub struct DispatchParts {
     pub space: Space,
     /// Signs the report URLs of long jobs.
     pub report_urls: ReportUrls,
-    /// For tasks without a policy of their own.
-    pub retry: RetryPolicy,
+    /// The policy for tasks without one of their own, if the node's settings state one.
+    pub retry: Option<RetryPolicy>,
     /// How long a finished task is kept, in milliseconds.
     pub retention_ms: u64,
     /// How long a finished task with failed fires is kept, in milliseconds.

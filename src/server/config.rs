@@ -238,11 +238,11 @@ settings! {
 }
 
 settings! {
-    /// How often and how soon a failed callback is tried again, if its task has no `retry` of its own: [`RetryPolicy`] as
-    /// settings.
+    /// A [`RetryPolicy`] for tasks that have no `retry` of their own. Stating any of these settings replaces the default
+    /// retries with it.
     #[derive(Copy)]
     pub struct Retry in "retry." {
-        /// Maximum attempts per run, including the first
+        /// Maximum attempts per run, including the first. Any `retry` setting replaces the three days of default retries
         attempts_max: u16 = RetryPolicy::default().attempts_max, "COUNT", in 1..=ATTEMPTS_MAX.into();
         /// Delay before the second attempt
         #[serde(deserialize_with = "units::millis")]
@@ -254,6 +254,10 @@ settings! {
         delay_max_ms: u64 = RetryPolicy::default().delay_max_ms, "MS", in 1..=DELAY_MS_MAX;
         /// Random share of each delay, so that runs that failed together are not retried together
         jitter_percent: u8 = RetryPolicy::default().jitter_percent, "PERCENT", in 0..=100;
+    }
+    no settings {
+        /// Whether any of the settings is stated, even if it has its default value.
+        is_stated: bool,
     }
 }
 
@@ -362,23 +366,20 @@ impl Config {
     }
 }
 
-impl From<Retry> for RetryPolicy {
-    fn from(settings: Retry) -> Self {
-        let Retry {
-            attempts_max,
-            first_delay_ms,
-            factor_percent,
-            delay_max_ms,
-            jitter_percent,
-        } = settings;
-        Self {
-            attempts_max,
-            first_delay_ms,
-            factor_percent,
-            delay_max_ms,
-            jitter_percent,
-            age_max_ms: 0,
+impl Retry {
+    /// The policy for tasks without one of their own. `None` unless one of these settings is stated.
+    pub fn stated_policy(self) -> Option<RetryPolicy> {
+        if self == Self::default() {
+            return None;
         }
+        Some(RetryPolicy {
+            attempts_max: self.attempts_max,
+            first_delay_ms: self.first_delay_ms,
+            factor_percent: self.factor_percent,
+            delay_max_ms: self.delay_max_ms,
+            jitter_percent: self.jitter_percent,
+            age_max_ms: 0,
+        })
     }
 }
 

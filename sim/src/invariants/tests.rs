@@ -178,6 +178,7 @@ pub(super) fn spec(task: &Task, created_ms: u64) -> StoredTask {
             outset: None,
             period: None,
             overdue_after_ms: None,
+            unexpected_api: None,
             owner: None,
             name: String::new(),
             labels: Vec::new(),

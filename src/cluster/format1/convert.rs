@@ -90,6 +90,7 @@ fn definition(spec: &old::Spec) -> Task {
         outset: None,
         period: None,
         overdue_after_ms: None,
+        unexpected_api: None,
         owner: None,
         schedule: match spec.schedule.clone() {
             old::Schedule::Once { at_ms } => Schedule::Once { at_ms },

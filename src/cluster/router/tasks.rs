@@ -17,11 +17,13 @@ use crate::router::{
     BackupCursor, BackupPage, CallResult, Consistency, Cursor, DueCursor, Failed, Failures, NotDone, Outlook, Page,
     Tasks, Upcoming, calendars,
 };
-use xcron_core::intent::{Request, Written};
+use xcron_core::history::is_upgraded;
+use xcron_core::intent::{Intent, Request, Written};
 use xcron_core::reason::Reason;
+use xcron_core::release::RELEASE;
 use xcron_core::secondary_index::{Facet, FoundBy};
 use xcron_core::target::Target;
-use xcron_core::task::{TaskState, TaskView};
+use xcron_core::task::{Api, TaskState, TaskView};
 use xcron_types::id::{GroupId, Namespace, TaskId};
 use xcron_types::ledgers::RetiredLedger;
 use xcron_types::periods::{PeriodList, PeriodQuery};
@@ -44,7 +46,15 @@ impl Tasks for Router {
     /// Validates the parent tasks that a write names in `needs`, and sends the write to its Raft group.
     ///
     /// The rare steps are boxed, so that the future of an ordinary write stays small.
-    fn write(&self, request: Request) -> BoxFuture<'_, CallResult<Written>> {
+    fn write(&self, mut request: Request) -> BoxFuture<'_, CallResult<Written>> {
+        if let Intent::Create(task) = &mut request.intent
+            && task.unexpected_api == Some(Api::Original)
+            && !self.is_cluster_upgraded()
+        {
+            // Some node cannot read that mark yet.
+            task.unexpected_api = None;
+        }
+
         Box::pin(async move {
             if must_check_parents(&request) {
                 Box::pin(self.check_needs(&request)).await?;
@@ -229,6 +239,14 @@ impl Tasks for Router {
 }
 
 impl Router {
+    /// Whether every node runs this release. Gossip may not know of a node that is down, so a group must confirm it.
+    fn is_cluster_upgraded(&self) -> bool {
+        match self.groups().with_tasks().next() {
+            Some(group) => is_upgraded(group.store().as_ref()) == Ok(true),
+            None => self.0.hints.release() >= RELEASE,
+        }
+    }
+
     /// Validates the parent tasks of each write, and sends the writes that pass to their Raft groups. Returns one
     /// result per write, which is the validation's error for a write that has not passed.
     async fn route_writes_with_valid_parents(&self, requests: &[Request]) -> Vec<CallResult<Written>> {

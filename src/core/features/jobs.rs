@@ -21,7 +21,7 @@ mod restore;
 use crate::op::job::{Ending, JobOp, JobTicket, OverdueJob};
 use crate::op::{AttemptResult, Stamp};
 use crate::reason::{NoAnswer, Reason};
-use crate::retry::{RetryPolicy, TargetAnswer, Tried};
+use crate::retry::{Attempted, RetryPlan, RetryPolicy, TargetAnswer};
 use crate::task::{AttemptKey, FireKey, Life, LiveFire, LongJob, Phase, StoredReport, TaskState, TaskView, Trigger};
 use xcron_types::id::FireId;
 use xcron_types::jobs::ReportResponse;
@@ -46,7 +46,8 @@ const STOP: ReportResponse = ReportResponse::new(true, false);
 /// The leader's settings for tasks that have none of their own.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct JobDefaults {
-    pub retry: RetryPolicy,
+    /// The retry policy in the node's settings, if they state one.
+    pub retry: Option<RetryPolicy>,
     /// How long a finished task is kept, in milliseconds.
     pub retention_ms: u64,
     /// Minimum time for which a finished task with failed runs is kept, in milliseconds.
@@ -338,46 +339,26 @@ fn decide_rerun_and_expiry(
 
 /// When to rerun a job that failed at `at_ms`. `None` if the task's retry policy allows no further attempt.
 fn rerun_ms(view: &TaskView, fire: FireKey, attempts: u16, at_ms: u64, defaults: JobDefaults) -> Option<u64> {
-    let policy = retry_policy_of(view, defaults);
-    let failed_run = Tried {
+    let definition = &view.task.definition;
+    let failed_job = Attempted {
+        fire,
         // Attempts are numbered from 1, so their count is also the number of the last one.
         attempt: attempts,
-        // The policy's maximum age normally counts from when the run was due to start. A backfill or a client's retry
-        // is old on purpose, so it ages only under a persistent policy, and then from the client's request.
-        due_ms: view.state.aging_since_ms(fire, policy.is_persistent(), at_ms),
-        // If the task's next run waits for this one, the policy stops retrying before that wait gets too long.
-        next_from_ms: start_of_waiting_run_ms(view, fire),
-        // The HTTP statuses that count as a success. They have no effect here, because there is no response.
-        success: &view.task.definition.callback.success,
+        // A failed job is treated like a request that got no response, so `success` has no effect.
+        answer: TargetAnswer::None { kind: NoAnswer::Other },
+        success: &definition.callback.success,
+        is_sent: true,
+        was_stale: false,
+        at_ms,
+        took_ms: 0,
+        elapsed_ms: 0,
+        next_due_ms: view.state.next_due_ms,
     };
 
-    // The policy treats a failed job like a request that got no response.
-    let no_response = TargetAnswer::None { kind: NoAnswer::Other };
-    match policy.decide(failed_run, &no_response, at_ms, jitter_seed(view, at_ms)) {
+    let plan = RetryPlan::of(definition, defaults.retry);
+    match plan.decide(&view.state, &failed_job, jitter_seed(view, at_ms)).result {
         AttemptResult::Retry { at_ms: retry_ms } => Some(retry_ms),
         _ => None,
-    }
-}
-
-/// The task's own retry policy, or else the leader's default. The default has shorter backoffs for a task that runs
-/// with a short fixed delay.
-fn retry_policy_of(view: &TaskView, defaults: JobDefaults) -> RetryPolicy {
-    let definition = &view.task.definition;
-    let default_policy = defaults.retry.for_fixed_delay(definition.schedule.fixed_delay_ms());
-    definition.retry.unwrap_or(default_policy)
-}
-
-/// When the task's next run should start, if it has to wait for the run `fire` to end.
-fn start_of_waiting_run_ms(view: &TaskView, fire: FireKey) -> Option<u64> {
-    // With a fixed delay, the next run gets its due time only when this one ends, so it is never kept waiting.
-    if view.task.definition.schedule.is_fixed_delay() {
-        return None;
-    }
-
-    if is_next_run_queued_behind(&view.state, fire) {
-        view.state.next_start_ms()
-    } else {
-        None
     }
 }
 
@@ -387,14 +368,6 @@ fn jitter_seed(view: &TaskView, at_ms: u64) -> u64 {
     let key_hash = u128::from_be_bytes(view.task.id.key().0);
     let upper_bits = (key_hash >> 64) as u64;
     upper_bits ^ at_ms
-}
-
-/// Whether the task's next scheduled run has to wait for the run `fire`, because of `overlap: queue_one`.
-fn is_next_run_queued_behind(state: &TaskState, fire: FireKey) -> bool {
-    let queues_overlapping_runs = state.extract.is_queued;
-    queues_overlapping_runs
-        && fire.trigger == Trigger::Schedule
-        && state.next_due_ms.is_some_and(|next_ms| next_ms > fire.due_ms)
 }
 
 /// When the task expires if it finishes at `finished_ms`. A task with failures has a minimum retention period.

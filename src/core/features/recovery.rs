@@ -1,4 +1,4 @@
-//! Parks runs with the persistent retry policy, and defines the index by which their leader finds them again.
+//! Parks runs with persistent retries, and defines the index by which their leader finds them again.
 //!
 //! | From | Event | To |
 //! |---|---|---|
@@ -15,7 +15,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
 use crate::op::{AttemptResult, Settle};
-use crate::retry::RetryPolicy;
+use crate::retry::{RetryDecision, RetryPlan};
 use crate::secondary_index;
 use crate::task::parked::{ParkedRun, Route, is_unavailable};
 use crate::task::{TaskState, Trigger};
@@ -80,8 +80,8 @@ pub fn index_keys(run: &ParkedRun) -> [AuxKey; 2] {
         .map(|order| ParkedRow::key(order.sort_key(run.route, run.position()), run.key))
 }
 
-/// The route of a task's requests to `url`. Path segments that contain a digit are taken for ids, and ignored.
-pub fn route_of(namespace: &str, state: &TaskState, url: &str) -> Route {
+/// The route of a task's requests with this `trigger` to `url`. Path segments that contain a digit are taken for ids, and ignored.
+pub fn route_of(namespace: &str, state: &TaskState, trigger: Trigger, url: &str) -> Route {
     let without_query = url.split(['?', '#']).next().unwrap_or_default();
     let mut path_hash = 0;
     for segment in without_query.split('/').skip(3) {
@@ -90,7 +90,9 @@ pub fn route_of(namespace: &str, state: &TaskState, url: &str) -> Route {
         }
     }
 
-    let flow_and_host = [state.lane(Trigger::Schedule).0, state.target.0];
+    let flow = state.lane(trigger);
+    let host = if trigger == Trigger::Result { flow } else { state.target };
+    let flow_and_host = [flow.0, host.0];
     let number = xxh3_64_with_seed(flow_and_host.as_flattened(), path_hash % ROUTES_PER_HOST);
     Route::new(secondary_index::namespace(namespace), number)
 }
@@ -98,15 +100,16 @@ pub fn route_of(namespace: &str, state: &TaskState, url: &str) -> Route {
 /// Builds the record that *parks* a run after `failed_attempt`. A parked run waits out a long backoff, but its leader
 /// can retry it early, once the endpoint (`route`) works again.
 ///
-/// No early retry happens before `not_before_ms`, which reflects a minimum wait such as the receiver's `Retry-After`.
+/// `decision` says from when early retries are allowed.
 /// Returns `None` if the run will not be retried, or if an early retry would gain little.
 pub fn park(
     failed_attempt: &Settle,
     state: &TaskState,
-    policy: &RetryPolicy,
+    plan: &RetryPlan,
     route: Route,
-    not_before_ms: u64,
+    decision: &RetryDecision,
 ) -> Option<ParkedRun> {
+    let not_before_ms = decision.not_before_ms;
     let AttemptResult::Retry { at_ms: retry_ms } = failed_attempt.result else {
         return None;
     };
@@ -120,23 +123,21 @@ pub fn park(
         key: attempted_run.key,
         fire: attempted_run.fire,
         route,
-        // `lane` returns the flow (the rate-limited queue) for a kind of trigger. `Trigger::Schedule` selects the flow
-        // of the task's own callback, rather than that of its `on_result` calls.
-        flow: state.lane(Trigger::Schedule),
+        flow: state.lane(attempted_run.fire.trigger),
         attempts: failed_attempt.attempt,
         revision: attempted_run.revision,
         retry_ms,
         not_before_ms,
         // The leader may also send the run early as a trial run, to test whether the endpoint works.
-        probe_from_ms: earliest_trial_run_ms(failed_attempt, policy).max(not_before_ms),
+        probe_from_ms: earliest_trial_run_ms(failed_attempt, plan).max(decision.probe_from_ms),
         was_unavailable: is_unavailable(failed_attempt.reason),
     })
 }
 
 /// The earliest time after `failed_attempt` at which its run may be sent as a trial run, to test the endpoint.
-fn earliest_trial_run_ms(failed_attempt: &Settle, policy: &RetryPolicy) -> u64 {
+fn earliest_trial_run_ms(failed_attempt: &Settle, plan: &RetryPlan) -> u64 {
     // A run that may be retried for very long needs wider gaps, to stay within its limit of trial runs.
-    let gap_ms = TRIAL_RUN_GAP_MS_MIN.max(policy.age_max_ms / TRIALS_PER_RUN_MAX);
+    let gap_ms = TRIAL_RUN_GAP_MS_MIN.max(plan.age_max_ms() / TRIALS_PER_RUN_MAX);
     failed_attempt.at_ms + gap_ms
 }
 

@@ -8,7 +8,7 @@ use crate::form::callback::{self, check_name};
 use crate::form::defaults::{self, Defaults};
 use crate::form::range::{duration_within, integer_within};
 use crate::form::{fixed_delay, json, outset, retry, schedule, show, sizes};
-use crate::task::{BodyForm, Callback, Definition, HistoryLimit, Misfire, MisfirePolicy, Overlap};
+use crate::task::{Api, BodyForm, Callback, Definition, HistoryLimit, Misfire, MisfirePolicy, Overlap};
 use crate::template;
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::json::merge::merge;
@@ -32,6 +32,10 @@ fn read_new(mut task: TaskSpec, namespace: &Namespace, now_ms: u64) -> Result<(O
     let mut definition = definition(task, now_ms).map_err(DefinitionError::into_invalid)?;
     if let Some(outset) = outset {
         outset::check(&outset, &definition)?;
+        // An export does not name a task's API, so the copy gets the same presumption as a stored task.
+        if outset.created_ms.is_some() {
+            definition.unexpected_api = None;
+        }
         definition.outset = Some(outset);
     }
     let id = id.map(|id| check_name("id", &id)).transpose()?;
@@ -197,6 +201,11 @@ pub fn patched(old: &Definition, patch: &str, now_ms: u64) -> Result<(Definition
         new.bounds.clone_from(&old.bounds);
     }
     defaults::complete_patched(&mut new, old, patch, now_ms)?;
+
+    new.set_api(Api::V1);
+    if changes.iter().all(|(name, _)| name != "overlap") {
+        new.keep_api_of(old);
+    }
     Ok((new, has_schedule))
 }
 
@@ -276,6 +285,7 @@ fn definition(mut given: TaskSpec, now_ms: u64) -> Result<Definition, Definition
     let mut definition = Definition {
         period: None,
         overdue_after_ms,
+        unexpected_api: None,
         name: self::name(name)?,
         labels: self::labels(labels.into_iter().collect())?,
         misfire: self::misfire(misfire.unwrap_or_default(), schedule.is_periodic())?,
@@ -300,6 +310,7 @@ fn definition(mut given: TaskSpec, now_ms: u64) -> Result<Definition, Definition
     if definition.callback.is_template() {
         template::check_placeholders(&definition)?;
     }
+    definition.set_api(Api::V1);
     Ok(definition)
 }
 

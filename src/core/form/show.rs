@@ -41,6 +41,7 @@ pub fn spec(stored: &Definition, url: impl Fn(&str) -> Cow<'_, str>) -> Result<a
         outset: _,
         period: _,
         overdue_after_ms,
+        unexpected_api: _,
     } = stored;
 
     let mut shown = api::TaskSpec::default();

@@ -18,7 +18,7 @@ use crate::spent::skip_spent_due_times;
 use crate::stored;
 use crate::target::target_in;
 use crate::task::lifecycle::Deletion;
-use crate::task::{Definition, Life, Schedule, Task, TaskState};
+use crate::task::{Api, Definition, Life, Schedule, Task, TaskState};
 use xcron_schedule::{Seed, Timetable};
 use xcron_types::id::TaskKey;
 use xcron_types::limits::{FAILED_MS_MAX, RECEIVED_BEFORE_MS_MAX};
@@ -151,6 +151,15 @@ fn definition_to_store<'d>(
     let old = old.map(|old| &old.callback);
     read::refuse_hidden(&mut definition.callback, old).map_err(Rejection::Invalid)?;
     Ok(Cow::Owned(definition))
+}
+
+/// Like [`definition_to_store`], for a whole definition that replaces the `old` one.
+fn replacement_to_store<'d>(definition: &'d Definition, old: &Definition) -> Result<Cow<'d, Definition>, Rejection> {
+    let mut definition = definition_to_store(definition, Some(old))?;
+    if old.api() == Api::Original {
+        definition.to_mut().keep_api_of(old);
+    }
+    Ok(definition)
 }
 
 /// The definition to store for a new task. Rejects masked secrets (`***`), because there is no old definition to take

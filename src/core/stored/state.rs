@@ -60,6 +60,7 @@ sections! {
     OVERDUE = 35,
     CLEARED = 36,
     PARKED = 37,
+    RUN_FAILURES = 38,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -125,6 +126,7 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(OVERDUE, state.overdue.as_ref());
     sections.put(CLEARED, state.lifecycle.saved_for_undelete());
     sections.put(PARKED, unless_default(&state.tracking.parked));
+    sections.put(RUN_FAILURES, unless_default(&state.run_failures));
     let record = StateV1 {
         target: state.target,
         revision: state.revision,
@@ -196,6 +198,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
         results: sections.get(WHAT, RESULTS)?.unwrap_or_default(),
         failed,
         live: record.live.into_owned(),
+        run_failures: sections.get(WHAT, RUN_FAILURES)?.unwrap_or_default(),
         outcomes: record.outcomes.into_owned(),
         attempts: AttemptRecord::with_log_indexes(record.attempts.into_owned(), sections.get(WHAT, LOG_INDEXES)?),
         begun: sections.get(WHAT, BEGUN)?.unwrap_or(0),

@@ -13,8 +13,8 @@ use crate::stored::sections::{Sections, sections};
 use crate::stored::{RecordError, decode, raw_bytes, versioned};
 use crate::target::{flow_of, target_in};
 use crate::task::{
-    BodyForm, Bounds, CalendarUse, Callback, Definition, Delivery, Dialect, Extract, HistoryLimit, Method, Misfire,
-    MisfirePolicy, OnResult, Overlap, RareCallbackOptions, ResultCall, Success, Task, Verdicts,
+    Api, BodyForm, Bounds, CalendarUse, Callback, Definition, Delivery, Dialect, Extract, HistoryLimit, Method,
+    Misfire, MisfirePolicy, OnResult, Overlap, RareCallbackOptions, ResultCall, Success, Task, Verdicts,
 };
 use xcron_schedule::DayChoice;
 use xcron_types::id::TaskId;
@@ -37,6 +37,7 @@ sections! {
     LABELS = 10,
     BOUNDS = 11,
     MISFIRE = 12,
+    /// `allow` is omitted, except in a task of `/v1` that looks like one of the original API (`task/api.rs`).
     OVERLAP = 13,
     RETENTION = 14,
     /// The schedules of a list after the first.
@@ -68,6 +69,8 @@ sections! {
     PERSISTENT_RETRY = 36,
     /// Marks the anchor of an interval as floating, which makes it a fixed delay.
     FIXED_DELAY = 37,
+    /// Marks a one-shot of the original API.
+    ORIGINAL_API = 38,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -186,6 +189,7 @@ impl<'a> From<&'a Definition> for DefinitionRecord<'a> {
             owner: _,
             period: _,
             overdue_after_ms: _,
+            unexpected_api,
         } = definition;
         let Callback {
             url,
@@ -219,7 +223,8 @@ impl<'a> From<&'a Definition> for DefinitionRecord<'a> {
         sections.put(BOUNDS, (limits != (None, None, 0)).then_some(limits));
         let missed = (misfire.policy as u8, misfire.grace_ms);
         sections.put(MISFIRE, (*misfire != Misfire::default()).then_some(missed));
-        sections.put(OVERLAP, Some(*overlap as u8).filter(|ordinal| *ordinal != 0));
+        let states_overlap = *overlap != Overlap::Allow || *unexpected_api == Some(Api::V1);
+        sections.put(OVERLAP, states_overlap.then_some(*overlap as u8));
         sections.put(RETENTION, *retention_ms);
         sections.put(ALSO, others(schedule));
         let exclude: Vec<ExclusionV1<'_>> = bounds.exclude.iter().map(Into::into).collect();
@@ -265,7 +270,14 @@ impl Definition {
         let missed: Option<(u8, Option<u64>)> = sections.get(WHAT, MISFIRE)?;
         let (policy, grace_ms) = missed.unwrap_or_default();
         let on_result: Option<(String, Verdicts)> = sections.get(WHAT, ON_RESULT)?;
+        let overlap: Option<u8> = sections.get(WHAT, OVERLAP)?;
+        let unexpected_api = if sections.has(ORIGINAL_API) {
+            Some(Api::Original)
+        } else {
+            (overlap == Some(Overlap::Allow as u8)).then_some(Api::V1)
+        };
         Ok(Self {
+            unexpected_api,
             name: sections.get(WHAT, NAME)?.unwrap_or_default(),
             labels: sections.get(WHAT, LABELS)?.unwrap_or_default(),
             schedule: joined(record.schedule.clone(), sections.get(WHAT, ALSO)?),
@@ -278,11 +290,7 @@ impl Definition {
                 )?,
                 grace_ms,
             },
-            overlap: ordinal(
-                "overlap",
-                sections.get(WHAT, OVERLAP)?,
-                &Overlap::ALL.map(|(_, overlap)| overlap),
-            )?,
+            overlap: ordinal("overlap", overlap, &Overlap::ALL.map(|(_, overlap)| overlap))?,
             callback: Callback {
                 url: record.url.to_owned(),
                 method: ordinal("method", method, &Method::ALL.map(|(_, method)| method))?,
@@ -345,6 +353,10 @@ fn put_later_sections(sections: &mut Sections<'_>, definition: &Definition) {
         sections.put(PERSISTENT_RETRY, Some(customized));
     }
     sections.put(FIXED_DELAY, definition.schedule.is_fixed_delay().then_some(()));
+    sections.put(
+        ORIGINAL_API,
+        (definition.unexpected_api == Some(Api::Original)).then_some(()),
+    );
 }
 
 #[inline]

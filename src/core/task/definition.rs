@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use crate::features::periods::rule::PeriodRule;
 use crate::retry::RetryPolicy;
+use crate::task::api::Api;
 use crate::task::callback::{BodyForm, Callback};
 use crate::task::history::HistoryLimit;
 use crate::task::outset::InitialState;
@@ -28,7 +29,7 @@ pub struct Definition {
     pub misfire: Misfire,
     pub overlap: Overlap,
     pub callback: Callback,
-    /// `None`: the policy of the nodes' settings.
+    /// `None` means the default, which `retry/plan.rs` chooses.
     pub retry: Option<RetryPolicy>,
     pub delivery: Delivery,
     /// The name of the limits that its callbacks share with those of other tasks. `None`: those of the target.
@@ -43,6 +44,8 @@ pub struct Definition {
     pub period: Option<Box<PeriodRule>>,
     /// How long after its due time unfinished work is overdue, in milliseconds. `None` means the default, with its exemptions.
     pub overdue_after_ms: Option<u64>,
+    /// The API that has created the task, if the other fields suggest another. Read it through [`Self::api`].
+    pub unexpected_api: Option<Api>,
 }
 
 impl Definition {
@@ -71,7 +74,8 @@ impl Definition {
         }
     }
 
-    /// Whether both ask for the same task. The order of members and the blanks in a JSON body do not matter.
+    /// Whether both ask for the same task. The order of members and the blanks in a JSON body do not matter, nor does
+    /// the API.
     pub fn is_same(&self, other: &Self) -> bool {
         if self == other {
             return true;
@@ -83,6 +87,7 @@ impl Definition {
 
         let meaning = |definition: &Self| {
             let mut definition = definition.clone();
+            definition.unexpected_api = None;
             if definition.callback.form == BodyForm::Json {
                 definition.callback.body = canonical(&String::from_utf8_lossy(&definition.callback.body)).into_bytes();
             }

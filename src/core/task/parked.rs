@@ -1,4 +1,4 @@
-//! Parked runs: runs with the persistent retry policy whose next attempt is far away, and which their leader may wake
+//! Parked runs: runs with persistent retries whose next attempt is far away, and which their leader may wake
 //! earlier (doc/design/recovery.md).
 //!
 //! These types are stored, so their encoding is frozen. Times are in milliseconds since the Unix epoch.
@@ -9,6 +9,7 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::reason::Reason;
 use crate::target::Target;
 use crate::task::fire::{FireKey, LiveFire, Phase};
+use crate::task::state::TaskState;
 use xcron_types::id::TaskKey;
 
 /// Identifies the parked runs that probably fail and recover together: those with one flow, one host and similar paths.
@@ -42,7 +43,8 @@ pub struct ParkedRun {
     pub(crate) revision: u32,
     /// When the next attempt is due if nothing wakes the run.
     pub(crate) retry_ms: u64,
-    /// The earliest time for the next attempt, which allows for `Retry-After` and for a handler that timed out.
+    /// The earliest time for the next attempt, which allows for `Retry-After`, for a handler that timed out, and for
+    /// the limit on attempts that reach the handler.
     pub not_before_ms: u64,
     /// The earliest time at which the run may be used to test whether its receiver is back.
     pub probe_from_ms: u64,
@@ -71,6 +73,12 @@ impl ParkedRun {
     /// The run's place among the parked runs of its route.
     pub fn position(&self) -> u128 {
         position_of(self.key, self.fire)
+    }
+
+    /// Whether the run may be sent within a minute of its last attempt, even if nothing else shows that its receiver works.
+    pub(crate) fn resumes_promptly(&self, state: &TaskState) -> bool {
+        let last = state.attempts.iter().rfind(|attempt| attempt.fire == self.fire);
+        last.is_none_or(|attempt| self.probe_from_ms <= attempt.at_ms + 60_000)
     }
 
     /// Whether `live` is this run, and still waits for the attempt for which it was parked.

@@ -15,6 +15,7 @@ use crate::task::lifecycle::Lifecycle;
 use crate::task::outcome::Outcome;
 use crate::task::overdue::OverdueMarks;
 use crate::task::pause::PauseState;
+use crate::task::run_failures::RunFailures;
 use crate::task::templated::Templated;
 use crate::task::tracking::Tracking;
 use xcron_types::task::Verdict;
@@ -108,6 +109,8 @@ pub struct TaskState {
     /// Fires without a final outcome, sorted. At most `LIVE_FIRES_MAX` of them wait, besides `REPLAYS_MAX` replays, and at most one
     /// is claimed.
     pub live: Vec<LiveFire>,
+    /// At most one record for each of those fires.
+    pub run_failures: Vec<RunFailures>,
     /// The newest final outcomes, oldest first; at most `OUTCOMES_KEPT`. The pages have those before them.
     pub outcomes: Vec<Outcome>,
     /// The newest attempts of the live fires and of these outcomes, oldest first; at most `ATTEMPTS_KEPT`.
@@ -164,6 +167,7 @@ impl TaskState {
             manual_fires: 0,
             repeated: 0,
             live: Vec::new(),
+            run_failures: Vec::new(),
             outcomes: Vec::new(),
             attempts: Vec::new(),
             results: Vec::new(),

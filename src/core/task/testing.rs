@@ -29,6 +29,7 @@ pub fn once(at_ms: u64, url: &str) -> Definition {
         outset: None,
         period: None,
         overdue_after_ms: None,
+        unexpected_api: None,
         owner: None,
         flow: None,
         history: HistoryLimit::default(),

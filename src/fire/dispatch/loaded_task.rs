@@ -9,11 +9,10 @@ use xcron_core::due::{DueAttempt, Rules};
 use xcron_core::flow::flow_key_of;
 use xcron_core::form::result_body;
 use xcron_core::op::{AttemptResult, Settle};
-use xcron_core::reason::Reason;
-use xcron_core::retry::{RetryPolicy, TargetAnswer};
-use xcron_core::task::parked::{ParkedRun, is_unavailable};
+use xcron_core::retry::{RetryPlan, TargetAnswer};
+use xcron_core::task::parked::ParkedRun;
 use xcron_core::task::{
-    Captured, FireKey, JobTerms, Method, Misfire, MisfirePolicy, Overlap, Success, Task, TaskState, Trigger,
+    Captured, FireKey, JobTerms, Method, Misfire, MisfirePolicy, Success, Task, TaskState, Trigger,
 };
 use xcron_core::template;
 use xcron_outbound::deliver::{Attempt, Reading};
@@ -44,7 +43,7 @@ pub(super) struct LoadedTask {
     pub(super) batch_max: Option<u16>,
     /// Whether `batch_max` comes from the receiver's offer instead of the task (`batch/offered.rs`).
     pub(super) is_batch_offered: bool,
-    pub(super) retry: RetryPolicy,
+    pub(super) retry: RetryPlan,
     pub(super) at_most_once: bool,
     /// The name of the secret that signs the requests.
     pub(super) sign_with: Option<Arc<str>>,
@@ -85,7 +84,7 @@ impl LoadedTask {
                 capture: self.response_rules.capture,
                 ..Reading::default()
             },
-            retry: RetryPolicy::QUICK,
+            retry: RetryPlan::NOTIFICATIONS,
             at_most_once: false,
             job: None,
             ..*self
@@ -129,25 +128,6 @@ impl LoadedTask {
 
     pub(super) fn flow_key(&self) -> String {
         flow_key_of(&self.id, self.flow.as_deref(), &self.url)
-    }
-
-    /// When the next fire of the schedule starts, if it waits for this attempt's fire and should cut its retries short.
-    pub(super) fn next_from_ms(&self, attempt: DueAttempt, reason: Reason) -> Option<u64> {
-        // With a fixed delay, no run is due until this one has ended.
-        if self.state.has_fixed_delay() {
-            return None;
-        }
-
-        // Giving up a persistent run would only leave a failure behind, unless the next run's request is different.
-        let next_may_succeed = self.state.extract.is_template && !is_unavailable(reason);
-        if self.retry.is_persistent() && !next_may_succeed {
-            return None;
-        }
-
-        let next_ms = attempt
-            .next_due_ms
-            .map(|due_ms| self.state.start_ms(FireKey::scheduled(due_ms)));
-        next_ms.filter(|_| self.rules.overlap == Overlap::QueueOne && attempt.fire.trigger == Trigger::Schedule)
     }
 }
 

@@ -1,4 +1,4 @@
-//! The dispatcher's part of the persistent retry policy: parks failed runs, and drives `recovery.rs`, which wakes them.
+//! The dispatcher's part of persistent retries: parks failed runs, and drives `recovery.rs`, which wakes them.
 
 use std::convert::Infallible;
 use std::time::Duration;
@@ -9,6 +9,7 @@ use crate::recovery::{ROUND_INTERVAL_MS, ResponseKind};
 use xcron_core::due::DueAttempt;
 use xcron_core::features::recovery::{park, route_of};
 use xcron_core::op::{AttemptResult, Settle};
+use xcron_core::retry::RetryDecision;
 use xcron_core::task::parked::{ParkedRun, Route, is_unavailable, position_of};
 use xcron_storage::store::StoreError;
 
@@ -22,7 +23,7 @@ impl Dispatcher {
             return false;
         }
 
-        let route = route_of(task.id.namespace(), &task.state, &task.url);
+        let route = route_of(task.id.namespace(), &task.state, attempt.fire.trigger, &task.url);
         let position = position_of(run.key, attempt.fire);
         self.0.recovery.is_in_succeeding_wake(route, position)
     }
@@ -39,6 +40,7 @@ impl Dispatcher {
         &self,
         task: &LoadedTask,
         attempt: EndedAttempt,
+        decision: &RetryDecision,
         log_record: &mut Settle,
     ) -> Option<Box<ParkedRun>> {
         if !task.retry.is_persistent() {
@@ -46,17 +48,15 @@ impl Dispatcher {
         }
 
         // A route groups the runs that probably recover together, because they call the same part of a receiver.
-        let route = route_of(task.id.namespace(), &task.state, &task.url);
+        let route = route_of(task.id.namespace(), &task.state, log_record.of.fire.trigger, &task.url);
         let should_retry_early =
             self.report_to_recovery(route, task, classify_response(attempt, log_record), log_record);
 
-        // Even an early retry must respect the receiver's `Retry-After`, and pause after a timeout.
-        let not_before_ms = earliest_allowed_retry_ms(attempt);
         if should_retry_early {
-            bring_retry_forward(log_record, attempt.at_ms, not_before_ms);
+            bring_retry_forward(log_record, attempt.at_ms, decision.not_before_ms);
         }
 
-        park(log_record, &task.state, &task.retry, route, not_before_ms).map(Box::new)
+        park(log_record, &task.state, &task.retry, route, decision).map(Box::new)
     }
 
     /// Passes the attempt in `log_record` to the recovery logic, as evidence of whether the endpoint `route` works.
@@ -165,14 +165,6 @@ impl Dispatcher {
             None
         }
     }
-}
-
-/// The time before which even an early retry may not follow `attempt`. It respects the receiver's `Retry-After`, and
-/// gives a receiver that has timed out a pause.
-fn earliest_allowed_retry_ms(attempt: EndedAttempt) -> u64 {
-    let ended_ms = attempt.at_ms;
-    let delay_ms_min = attempt.answer.persistent_rest_ms(attempt.elapsed_ms);
-    ended_ms + delay_ms_min
 }
 
 /// Moves the retry in `log_record`, if there is one, to [`EARLY_RETRY_MS`] after the failure, but not before

@@ -11,6 +11,7 @@ use xcron_core::due::{DueAttempt, DueNow, Rules, due_attempts, due_results};
 use xcron_core::features::periods::due::{is_far_behind, open_due};
 use xcron_core::features::periods::ledger::RestoredLedgers;
 use xcron_core::op::Op;
+use xcron_core::retry::RetryPlan;
 use xcron_core::task::{Callback, Delivery, JobTerms, LiveFire, MisfirePolicy, Task, TaskState, Trigger};
 use xcron_outbound::deliver::{LocalLimit, Reading};
 
@@ -92,6 +93,7 @@ impl Dispatcher {
         let stored_task = copy_if_has_template_or_periods(&stored, &state);
 
         let definition = stored.definition;
+        let retry = RetryPlan::of(&definition, defaults.retry);
         let callback = definition.callback;
         // The rules say which responses count as success, and what to keep of them.
         let response_rules = Reading::of(&callback, defaults.capture);
@@ -102,9 +104,6 @@ impl Dispatcher {
         } else {
             callback.batch_max()
         };
-        // If the task repeats after a short fixed delay, the default backoff is capped at about that delay.
-        let default_retry = || defaults.retry.for_fixed_delay(definition.schedule.fixed_delay_ms());
-        let retry = definition.retry.unwrap_or_else(default_retry);
 
         Box::new(LoadedTask {
             id: stored.id,
@@ -354,7 +353,7 @@ fn needs_period_recorded_first(task: &LoadedTask, attempt: DueAttempt) -> bool {
 /// Whether `due` has exactly one attempt, and the task is sure to have nothing else due after it.
 fn has_single_due_attempt(task: &LoadedTask, due: &DueNow) -> bool {
     let has_waiting_run = due.waits_until_ms.is_some();
-    // With the misfire policy `all`, every missed due time gets a run, but `due` lists only the first of them.
-    let may_have_more_missed_runs = task.rules.misfire.policy == MisfirePolicy::All;
+    // With these policies, every due time that has passed gets a run, but `due` lists only the first of them.
+    let may_have_more_missed_runs = task.rules.misfire.policy == MisfirePolicy::All || task.rules.is_concurrent;
     due.attempts.len() == 1 && !has_waiting_run && !may_have_more_missed_runs
 }

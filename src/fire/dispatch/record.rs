@@ -18,7 +18,7 @@ use xcron_core::intent::passed;
 use xcron_core::op::calendar::Preconditions;
 use xcron_core::op::{AttemptResult, Claim, EncodedOps, FireRef, Op, Reply, Resume, Settle, Stamp};
 use xcron_core::reason::Reason;
-use xcron_core::retry::{TargetAnswer, Tried};
+use xcron_core::retry::{Attempted, TargetAnswer};
 use xcron_core::secondary_index::Facet;
 use xcron_core::task::{FireKey, LiveFire, Outcome, TaskState, Trigger};
 use xcron_outbound::deliver::{LocalLimit, traceparent};
@@ -46,14 +46,6 @@ impl Dispatcher {
     ) -> AttemptOutcome {
         let (EndedAttempt { answer, is_sent, .. }, at_ms) = (ended, ended.at_ms);
         let parts = &self.0.parts;
-        let tried = Tried {
-            attempt: attempt.attempt,
-            due_ms: task
-                .state
-                .aging_since_ms(attempt.fire, task.retry.is_persistent(), at_ms),
-            next_from_ms: task.next_from_ms(attempt, answer.reason()),
-            success: &task.success,
-        };
         let is_delivered = matches!(answer, TargetAnswer::Status { code, .. } if task.success.includes(code));
         let random = match task.batch_max {
             _ if is_delivered => 0,
@@ -65,11 +57,20 @@ impl Dispatcher {
             Some(_) => batch::without_end(answer, |code| task.success.includes(code)),
             None => answer,
         };
-        let mut retry = task.retry;
-        if ended.was_stale {
-            retry.first_delay_ms = 0;
-        }
-        let decided = retry.decide_timed(tried, &judged, ended.elapsed_ms, at_ms, random);
+        let attempted = Attempted {
+            fire: attempt.fire,
+            attempt: attempt.attempt,
+            answer: judged,
+            success: &task.success,
+            is_sent,
+            was_stale: ended.was_stale,
+            at_ms,
+            took_ms: ended.took_ms,
+            elapsed_ms: ended.elapsed_ms,
+            next_due_ms: attempt.next_due_ms,
+        };
+        let decision = task.retry.decide(&task.state, &attempted, random);
+        let decided = decision.result;
         let result = match decided {
             // Whatever `success` lists.
             _ if task.job.is_some() && is_acceptance(&answer) && decided.ends_task() => AttemptResult::DeliveredLast,
@@ -108,7 +109,7 @@ impl Dispatcher {
         log_span(task, &settle);
         self.log_failure(task, &settle);
 
-        let parked = self.note_attempt_and_park(task, ended, &mut settle);
+        let parked = self.note_attempt_and_park(task, ended, &decision, &mut settle);
         AttemptOutcome {
             parked,
             ..settle.into()

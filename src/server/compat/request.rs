@@ -14,7 +14,7 @@ use xcron_core::form::json::{integer, is_object, string};
 use xcron_core::form::read::OPTIONS;
 use xcron_core::form::schedule::{ScheduleNames, crontab};
 use xcron_core::intent::is_past;
-use xcron_core::task::{Bounds, Callback, Definition, Delivery, HistoryLimit, Misfire, Overlap, Schedule};
+use xcron_core::task::{Api, Bounds, Callback, Definition, Delivery, HistoryLimit, Misfire, Overlap, Schedule};
 use xcron_types::id::TaskId;
 use xcron_types::json::{Invalid, JsonMembers, malformed, wrong_type};
 use xcron_types::problem::Code;
@@ -91,6 +91,7 @@ impl<'a> CreateBody<'a> {
             if !options.is_empty() {
                 ignored.extend(options::add_valid(&options, &mut request.definition)?);
             }
+            request.definition.set_api(Api::Original);
             Ok(request)
         });
         (request, ignored)
@@ -170,6 +171,7 @@ impl CreateFields<'_> {
             outset: None,
             period: None,
             overdue_after_ms: None,
+            unexpected_api: None,
             owner: None,
             name: String::new(),
             labels: Vec::new(),

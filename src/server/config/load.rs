@@ -112,6 +112,9 @@ impl Flags {
             .update_from_arg_matches_mut(&mut self.matches)
             .map_err(flag_error)?;
         config.lower_defaults(&|key| sources.get(key) == Some(&Source::Default));
+        config.retry.is_stated = sources
+            .iter()
+            .any(|(key, source)| key.starts_with("retry.") && *source != Source::Default);
         config.validate().map_err(|invalid| {
             let from = self.describe(&invalid, &sources);
             LoadError::Invalid { invalid, from }

@@ -257,8 +257,8 @@ fn the_retry_table_becomes_the_policy() {
         jitter_percent: 0,
         ..RetryPolicy::default()
     };
-    assert_eq!(RetryPolicy::from(loaded.config.retry), policy);
-    assert_eq!(RetryPolicy::from(Config::default().retry), RetryPolicy::default());
+    assert_eq!(loaded.config.retry.stated_policy(), Some(policy));
+    assert_eq!(Config::default().retry.stated_policy(), None);
 }
 
 #[test]

@@ -523,7 +523,7 @@ fn dispatcher<P>(
         capture: config.fire.capture,
         report_urls,
         space: space.clone(),
-        retry: config.retry.into(),
+        retry: config.retry.stated_policy(),
         retention_ms: config.retention_secs * 1_000,
         failed_retention_ms: config.failed_retention_secs * 1_000,
         clock: world.clock.clone(),

@@ -9,6 +9,7 @@ use crate::http::headers::key_of;
 use xcron_core::features::overdue::item::command;
 use xcron_core::flow::{flow_key, timers_flow_of};
 use xcron_core::intent::{Condition, Intent};
+use xcron_core::retry::RetryPlan;
 use xcron_core::task::{Definition, LiveFire, Task, TaskState};
 use xcron_core::{explain, form};
 use xcron_types::id::{Namespace, TaskId};
@@ -124,8 +125,7 @@ pub(super) fn patched_schedule_notes(old: &Definition, patch: &str, now_ms: u64)
 /// and the task got that policy at 9:05, the run still waits for the retry that was scheduled at 9:00.
 pub(super) fn distant_retry_note(task: &Task, state: &TaskState, now_ms: u64) -> Option<String> {
     const MINUTE_MS: u64 = 60_000;
-    let has_persistent_retries = task.definition.retry.is_some_and(|policy| policy.is_persistent());
-    if !has_persistent_retries {
+    if !RetryPlan::of(&task.definition, None).is_persistent() {
         return None;
     }
 

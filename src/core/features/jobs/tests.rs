@@ -28,7 +28,7 @@ const DUE: u64 = 10 * MINUTE;
 const TIMEOUT: u64 = 60 * MINUTE;
 const HEARTBEAT: u64 = 5 * MINUTE;
 const DEFAULTS: JobDefaults = JobDefaults {
-    retry: RetryPolicy::QUICK,
+    retry: Some(RetryPolicy::QUICK),
     retention_ms: 1_000,
     failed_retention_ms: 9_000,
 };

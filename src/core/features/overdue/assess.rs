@@ -6,6 +6,7 @@ use crate::directory::Directory;
 use crate::features::overdue::item::{Cause, UnfinishedWork};
 use crate::features::periods::owed::unfinished_periods;
 use crate::flow::{governing_flow_keys, parts_of};
+use crate::retry::RetryPlan;
 use crate::task::{FireKey, Life, LiveFire, Outcome, Phase, Task, TaskState, Trigger};
 use xcron_schedule::steps;
 use xcron_types::id::TaskId;
@@ -99,8 +100,8 @@ impl<'a> Assessment<'a> {
 
         // Say more precisely why each item is unfinished, where a setting explains it.
         attribute_to_operator_setting(&mut items, task, &context.directory);
-        if task.is_some_and(has_persistent_retries) {
-            mark_retries_as_recovering(&mut items, state, context.now_ms);
+        if let Some(task) = task {
+            mark_retries_as_recovering(&mut items, task, state, context.now_ms);
         }
 
         let deadlines = Deadlines::new(task, state, context);
@@ -165,17 +166,18 @@ fn attribute_to_operator_setting(items: &mut [UnfinishedWork], task: Option<&Tas
     }
 }
 
-/// Whether the task has the `persistent` retry policy, under which a run recovers by itself once its receiver works
-/// again.
-fn has_persistent_retries(task: &Task) -> bool {
-    task.definition.retry.is_some_and(|policy| policy.is_persistent())
-}
-
-/// Changes the cause of each retrying item to `Recovering`, which tells the operator that it needs no manual retry.
-fn mark_retries_as_recovering(items: &mut [UnfinishedWork], state: &TaskState, now_ms: u64) {
+/// Changes the cause of each item with persistent retries to `Recovering`, which tells the operator that it needs no
+/// manual retry.
+fn mark_retries_as_recovering(items: &mut [UnfinishedWork], task: &Task, state: &TaskState, now_ms: u64) {
     for item in items {
-        if let Cause::Retrying(reason) = item.cause {
-            let backoff_end_ms = long_backoff_end_ms(state, item.fire, now_ms);
+        let Cause::Retrying(reason) = item.cause else { continue };
+
+        // The node's settings may replace the default with a policy that parks no run.
+        let backoff_end_ms = long_backoff_end_ms(state, item.fire, now_ms);
+        let is_parked = state.tracking.parked.iter().any(|parked| parked.fire == item.fire);
+        let may_be_fixed = task.definition.retry.is_none() && backoff_end_ms.is_some() && !is_parked;
+
+        if RetryPlan::of(&task.definition, None).is_persistent() && !may_be_fixed {
             item.cause = Cause::Recovering { reason, backoff_end_ms };
         }
     }

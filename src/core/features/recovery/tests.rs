@@ -1,4 +1,4 @@
-//! Tests the delays of the persistent retry policy, and the index of parked runs.
+//! Tests the routes and the index of parked runs.
 
 use std::collections::BTreeSet;
 
@@ -7,63 +7,16 @@ use crate::apply::testing::MemoryGroup;
 use crate::features::runs::testing::{FIRST_DUE_MS, create, one_shot, settle};
 use crate::op::tracking::TrackingOp;
 use crate::op::{EncodedOps, Op, Pause, Reply, Stamp, join};
-use crate::reason::NoAnswer;
-use crate::retry::{TargetAnswer, Tried};
+use crate::retry::RetryPolicy;
 use crate::stored::{decode_task, encode_state, encode_task};
 use crate::target::Target;
-use crate::task::Success;
 
 const HOUR_MS: u64 = 3_600_000;
 const RETRY_MS: u64 = FIRST_DUE_MS + HOUR_MS;
 const NOT_BEFORE_MS: u64 = FIRST_DUE_MS + 5_000;
 
-fn next_attempt_ms(attempt: u16, kind: NoAnswer, now_ms: u64) -> Option<u64> {
-    let tried = Tried {
-        attempt,
-        due_ms: 0,
-        next_from_ms: None,
-        success: &Success::default(),
-    };
-    // The random number 0 gives the shortest delay.
-    match RetryPolicy::PERSISTENT.decide_timed(tried, &TargetAnswer::None { kind }, 10_000, now_ms, 0) {
-        AttemptResult::Retry { at_ms } => Some(at_ms),
-        _ => None,
-    }
-}
-
-fn all_attempts_ms() -> Vec<u64> {
-    let mut times = vec![0];
-    for attempt in 1.. {
-        match next_attempt_ms(attempt, NoAnswer::Refused, times[times.len() - 1]) {
-            Some(at_ms) => times.push(at_ms),
-            None => break,
-        }
-    }
-    times
-}
-
-#[test]
-fn five_hours_of_backoff_take_at_most_fifteen_attempts() {
-    assert_eq!(all_attempts_ms().partition_point(|at_ms| *at_ms <= 5 * HOUR_MS), 15);
-}
-
-#[test]
-fn the_last_attempt_comes_at_the_age_limit() {
-    assert_eq!(all_attempts_ms().last(), Some(&(72 * HOUR_MS)));
-}
-
-#[test]
-fn a_run_rests_for_three_timeouts() {
-    assert_eq!(next_attempt_ms(1, NoAnswer::Timeout, 10_000), Some(40_000));
-}
-
-#[test]
-fn trial_runs_do_not_lengthen_the_backoff() {
-    assert_eq!(next_attempt_ms(500, NoAnswer::Refused, 100_000), Some(301_000));
-}
-
 fn route(url: &str) -> Route {
-    route_of("default", &TaskState::new(0, Target::default()), url)
+    route_of("default", &TaskState::new(0, Target::default()), Trigger::Schedule, url)
 }
 
 #[test]
@@ -95,9 +48,13 @@ fn group_with_parked_run() -> (MemoryGroup, ParkedRun) {
     let run = park(
         &failure,
         &state,
-        &RetryPolicy::PERSISTENT,
+        &RetryPlan::of(&task.definition, None),
         Route::new(1, 2),
-        NOT_BEFORE_MS,
+        &RetryDecision {
+            result: failure.result,
+            not_before_ms: NOT_BEFORE_MS,
+            probe_from_ms: NOT_BEFORE_MS,
+        },
     )
     .expect("a long delay");
     group.apply_all(&[Op::Attempted(failure, None), tracking(TrackingOp::Park(run))]);

@@ -3,7 +3,7 @@
 
 use crate::apply::View;
 use crate::intent::decide::{
-    Decided, Decider, Decision, check_precondition, created_response, definition_to_store, success_response,
+    Decided, Decider, Decision, check_precondition, created_response, replacement_to_store, success_response,
     validated_new_definition,
 };
 use crate::intent::{Arming, Condition, Rejection};
@@ -207,7 +207,7 @@ impl<V: View> Decider<'_, V> {
         let old = self.read_task(state)?;
 
         // Masked secrets (`***`) keep their old values.
-        let definition = &definition_to_store(definition, Some(&old.definition))?;
+        let definition = &replacement_to_store(definition, &old.definition)?;
         let plan = self.plan_restart(&old, definition, options, state)?;
 
         let only_due_time_changes = plan.effect == RestartEffect::MoveNextRun && old.definition.is_same(definition);

@@ -15,7 +15,7 @@ impl LoadedTask {
     /// tried yet. With another retry policy, the extra call of its handler could exceed the user's limit.
     pub(super) fn accept_offer(&mut self, runs_max: u16) {
         let is_plain = self.batch_max.is_none() && self.stored_task.is_none() && self.may_wait_while_busy();
-        let is_untried = self.state.live.is_empty() && self.retry.is_persistent();
+        let is_untried = self.state.live.is_empty() && self.retry.is_unlimited();
         let has_json_body = self.method.has_body() && is_json(&self.body);
 
         if is_plain && is_untried && has_json_body && self.response_rules.success_if.is_none() {

@@ -19,6 +19,7 @@ use xcron_core::form::bulk::{BulkEdit, UrlMove};
 use xcron_core::form::side_effects;
 use xcron_core::intent::{Arming, Condition, Intent};
 use xcron_core::reason::Reason;
+use xcron_core::retry::RetryPlan;
 use xcron_core::target::target_of;
 use xcron_core::task::{Definition, Life, Phase, TaskView};
 use xcron_types::id::{FireId, Namespace};
@@ -261,7 +262,7 @@ fn unmoved_settings(directory: &Directory, namespace: &Namespace, url_move: &Url
 }
 
 fn is_persistent(task: &Definition) -> bool {
-    task.retry.is_some_and(|policy| policy.is_persistent())
+    RetryPlan::of(task, None).is_persistent()
 }
 
 /// The persistent runs that would wait out the old host's `Retry-After` after `intent` has moved them to another host.
