@@ -24,7 +24,7 @@ use crate::job_log::JobLog;
 use crate::output_sender::OutputSender;
 use crate::reporter::{Execution, JobHeaders, Reporter, Shutdown, locked};
 use xcron_types::jobs::{REPORTS_PATH, ReportRequest, ReportResponse, ReportStatus};
-use xcron_types::limits::JOB_MESSAGE_BYTES_MAX;
+use xcron_types::limits::{DECLARED_HEARTBEAT_MS, JOB_MESSAGE_BYTES_MAX};
 use xcron_types::webhook::TEST_ID_PREFIX;
 
 const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_millis(300);
@@ -33,6 +33,7 @@ const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_millis(300);
 /// Heartbeats are sent even if the task does not require them: their responses carry cancellations, and xcron treats a
 /// cancelled job as stopped after 30 seconds without a heartbeat.
 const HEARTBEAT_INTERVAL_MAX: Duration = Duration::from_secs(10);
+const DECLARED_HEARTBEAT: Option<Duration> = Some(Duration::from_millis(DECLARED_HEARTBEAT_MS));
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// Minimum time for which a report is retried, so that even a job with a short timeout survives a leader election.
 const RETRY_FOR_MIN: Duration = Duration::from_mins(1);
@@ -368,7 +369,10 @@ impl Reporter {
             let next_retry = sleep(interval.min(RETRY_INTERVAL));
 
             let path = execution.newest_report_path();
-            let Ok(response) = self.send(&path, &execution.heartbeat()).await else {
+            let Ok(response) = self
+                .send_with_heartbeat(&path, &execution.heartbeat(), DECLARED_HEARTBEAT)
+                .await
+            else {
                 next_retry.await;
                 continue;
             };
@@ -398,7 +402,7 @@ impl Reporter {
         let deadline = sleep(job.timeout.unwrap_or_default().max(RETRY_FOR_MIN)).deadline();
         loop {
             let pause = sleep(RETRY_INTERVAL);
-            match self.send(path, report).await {
+            match self.send_with_heartbeat(path, report, DECLARED_HEARTBEAT).await {
                 Err(error) if !Self::is_permanent(&error) && pause.deadline() < deadline => pause.await,
                 result => return result,
             }

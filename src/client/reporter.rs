@@ -156,12 +156,26 @@ impl Reporter {
     ///
     /// A report is safe to repeat. The error is [permanent](Self::is_permanent) only if every node failed permanently.
     pub async fn send(&self, report_path: &str, report: &ReportRequest) -> Result<ReportResponse> {
+        self.send_with_heartbeat(report_path, report, None).await
+    }
+
+    /// Like [`Self::send`], but declares that the job is dead if it sends no report for `heartbeat`. A task's own
+    /// `completion.heartbeat` takes precedence.
+    pub async fn send_with_heartbeat(
+        &self,
+        report_path: &str,
+        report: &ReportRequest,
+        heartbeat: Option<Duration>,
+    ) -> Result<ReportResponse> {
         let first = self.current_node_index();
         let mut error_to_return = None;
 
         for offset in 0..self.clients.len() {
             let index = (first + offset) % self.clients.len();
-            let request = self.clients[index].request(Method::POST, report_path);
+            let mut request = self.clients[index].request(Method::POST, report_path);
+            if let Some(limit) = heartbeat {
+                request = request.header(webhook::JOB_HEARTBEAT, &limit.as_secs().max(1).to_string());
+            }
             match request.harmless_to_repeat().body(report).await {
                 Ok(response) => {
                     self.current_node.store(index, Ordering::Relaxed);

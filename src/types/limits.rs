@@ -248,6 +248,13 @@ pub const HEARTBEAT_STORED_EVERY_MS: u64 = 1_000;
 pub const REPORTS_PER_SECOND_MAX: u32 = 100;
 /// How long a report URL stays valid after the timeout of its job, in milliseconds: one week.
 pub const REPORT_LATE_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1_000;
+/// Most former origins whose secrets sign a request.
+pub const FORMER_ORIGINS_MAX: usize = 16;
+/// Most bulk moves that a namespace, and the whole cluster, remembers for signatures.
+pub const NAMESPACE_MOVES_MAX: usize = 64;
+pub const MOVES_MAX: usize = 512;
+/// The silence after which a job of the worker or of an SDK counts as dead, unless its task sets one, in milliseconds.
+pub const DECLARED_HEARTBEAT_MS: u64 = 60_000;
 /// Most origins in `public_url`, and in the header that lists them.
 pub const REPORT_ORIGINS_MAX: usize = 16;
 /// How long a new leader waits at least for a report of a job, in milliseconds.

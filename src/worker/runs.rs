@@ -494,7 +494,12 @@ impl Run {
         report.claimant.clone_from(&record.claimant);
 
         let config = self.worker.config();
-        let requests = record.reports.iter().map(|path| config.reporter.send(path, &report));
+        let kill_after = config.jobs.get(&record.job).map(|job| job.kill_after);
+        let heartbeat = Some(timing::declared_heartbeat(kill_after.unwrap_or_default()));
+        let requests = record
+            .reports
+            .iter()
+            .map(|path| config.reporter.send_with_heartbeat(path, &report, heartbeat));
         join_all(requests).await
     }
 

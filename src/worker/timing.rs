@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use tokio::time::{Sleep, sleep};
 
+use xcron_types::limits::DECLARED_HEARTBEAT_MS;
+
 const HEARTBEAT_INTERVAL_MIN: Duration = Duration::from_millis(300);
 /// Longest interval between heartbeats. Heartbeats are sent even if the task does not require them, because the worker
 /// learns of a cancellation from their responses.
@@ -19,6 +21,8 @@ const BACKOFF_MAX: Duration = Duration::from_secs(4);
 /// The worker terminates a command this long after the task's timeout, so that xcron times out first and records
 /// `job_timeout`.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(1);
+/// Covers the time between a worker's last heartbeat and its crash, and the end of a killed command.
+const KILL_MARGIN: Duration = Duration::from_secs(30);
 
 /// A time limit of a run. The order of the fields makes the limit that expires first the smaller one.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,6 +88,12 @@ pub(crate) fn heartbeat_interval(silence_limit: Option<Duration>) -> Duration {
         Some(limit) => (limit / 3).clamp(HEARTBEAT_INTERVAL_MIN, HEARTBEAT_INTERVAL_MAX),
         None => HEARTBEAT_INTERVAL_MAX,
     }
+}
+
+/// The silence after which xcron should count a run as dead. By then, the guard of a crashed worker has ended the
+/// command, so that another worker can start the next run.
+pub(crate) fn declared_heartbeat(kill_after: Duration) -> Duration {
+    Duration::from_millis(DECLARED_HEARTBEAT_MS).max(kill_after.saturating_add(KILL_MARGIN))
 }
 
 /// Decides when a run's next heartbeat is due. All points in time are readings of the monotonic clock.

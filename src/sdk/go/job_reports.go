@@ -18,6 +18,8 @@ const (
 	// A report URL expires a week after the job's timeout, which is at most a week.
 	reportLifetime = 14 * 24 * time.Hour
 	reportPathsMax = 4
+	// The seconds without a report after which xcron counts the job as dead, unless its task sets another limit.
+	declaredHeartbeat = "60"
 )
 
 // The characters are restricted, so that a forged URL cannot send reports to another route of the API.
@@ -125,6 +127,7 @@ func postReport(ctx context.Context, client *Client, path string, body report) (
 	if err := post.prepare(); err != nil {
 		return reportResponse{}, err
 	}
+	post.header.Set("Xcron-Job-Heartbeat", declaredHeartbeat)
 
 	var failure error
 	endpoint := client.current.Load()

@@ -39,6 +39,9 @@ type jobNodes struct {
 func (n *jobNodes) serve(request *http.Request) (int, string) {
 	received := message{url: request.URL.String()}
 	must(0, json.NewDecoder(request.Body).Decode(&received))
+	if received.Status != "" && request.Header.Get("Xcron-Job-Heartbeat") != "60" {
+		return 400, "the report declares no heartbeat"
+	}
 
 	n.mu.Lock()
 	if received.Status == "" {

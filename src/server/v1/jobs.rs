@@ -39,6 +39,7 @@ use xcron_types::limits::{
 };
 use xcron_types::problem::Code;
 use xcron_types::v1::TaskRevision;
+use xcron_types::webhook::JOB_HEARTBEAT;
 
 /// The two parts of the error for a report whose result is unknown.
 const MAYBE_STORED: &str = "the report may or may not have been stored";
@@ -263,7 +264,9 @@ async fn forward_report(api: &ApiState, token: &str, mut request: Incoming) -> R
 
     // Verify the URL before reading the body, so that a forged request costs only a signature check.
     // The ticket in the URL identifies the job.
-    let (ticket, mut sender) = verify_report_url(api, token)?;
+    let (mut ticket, mut sender) = verify_report_url(api, token)?;
+    // The job gets its limits from the ticket. A heartbeat that the task states is there already.
+    ticket.terms.heartbeat_ms = ticket.terms.heartbeat_ms.or(declared_heartbeat_ms(&request)?);
 
     let body: ReportRequest = json::parse(&request.read_body(REPORT_BYTES_MAX).await?)?;
     add_sender_details(&mut sender, &body)?;
@@ -289,6 +292,17 @@ async fn forward_report(api: &ApiState, token: &str, mut request: Incoming) -> R
     }
 
     Ok(response)
+}
+
+/// The longest silence between its reports that a job declares in a header, which older nodes ignore.
+fn declared_heartbeat_ms(request: &Incoming) -> Result<Option<u64>, ApiError> {
+    let Some(value) = request.parts.headers.get(JOB_HEARTBEAT) else {
+        return Ok(None);
+    };
+    match value.to_str().map(str::parse::<NonZeroU32>) {
+        Ok(Ok(seconds)) => Ok(Some(u64::from(seconds.get()) * 1_000)),
+        _ => Err(must_be(JOB_HEARTBEAT, "a whole number of seconds, at least 1").into()),
+    }
 }
 
 /// Validates the fields of a report that describe its worker, and copies them to `sender`.
@@ -437,6 +451,9 @@ struct UnreadReport(Incoming);
 
 impl Input for UnreadReport {
     fn describe(signature: &mut Signature) {
+        let description = "The seconds without a report after which the job counts as dead. It applies if the task has no \
+                           `completion.heartbeat`.";
+        signature.header(JOB_HEARTBEAT, "^[1-9][0-9]{0,8}$", description, "60");
         signature.body::<ReportRequest>(true);
     }
 

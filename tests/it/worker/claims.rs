@@ -13,6 +13,14 @@ const TEST: Callback = Callback {
 const PARAMETERS: &str = r"jobs.a.parameters = { day = '\d{2}|\d{2}-\d{2}', note = '.*' }";
 
 #[tokio::test]
+async fn the_worker_declares_a_heartbeat_that_outlasts_the_killing_of_a_command() {
+    // The job's `kill_after` is a minute.
+    let setup = Setup::start("", "").await;
+    setup.send(FIRST).await;
+    assert_eq!(setup.node.heartbeat.lock().as_ref().expect("declared"), "90");
+}
+
+#[tokio::test]
 async fn a_command_waits_for_its_claim_and_gets_the_fence() {
     let setup = Setup::start("", "echo $XCRON_FENCE").await;
     *setup.node.response.lock() = (504, "");

@@ -114,6 +114,8 @@ pub struct Recorder {
     pub url: String,
     pub response: Mutex<(u16, &'static str)>,
     pub requests: Mutex<Vec<(String, Value)>>,
+    /// The latest value of the header `xcron-job-heartbeat`.
+    pub heartbeat: Mutex<Option<hyper::header::HeaderValue>>,
 }
 
 impl Recorder {
@@ -123,6 +125,7 @@ impl Recorder {
             url: format!("http://{}", listener.local_addr().expect("it is bound")),
             response: Mutex::new((200, body)),
             requests: Mutex::default(),
+            heartbeat: Mutex::default(),
         });
         tokio::spawn(serve(listener, recorder.clone()));
         recorder
@@ -135,6 +138,9 @@ impl Receive for Recorder {
         let body = body.collect().await.map_err(|_| "the body is cut off")?.to_bytes();
         let (status, text) = *self.response.lock();
         let body = serde_json::from_slice(&body).expect("JSON");
+        if let Some(declared) = head.headers.get("xcron-job-heartbeat") {
+            *self.heartbeat.lock() = Some(declared.clone());
+        }
         self.requests.lock().push((head.uri.path().to_owned(), body));
         Ok(Response::builder()
             .status(status)

@@ -12,6 +12,7 @@ use crate::features::jobs::{
     ACCEPTED, JobStanding, attempt_count, can_cancel, has_same_schedule, is_heartbeat, is_time_to_store_heartbeat,
     reason_of, should_store_late_report,
 };
+use crate::history::ApplyRule;
 use crate::op::job::{Ending, JobOp, JobTicket, OverdueJob};
 use crate::op::{AttemptResult, Reply, Settle, Stamp};
 use crate::reason::Reason;
@@ -111,6 +112,7 @@ impl<V: View> Batch<'_, V> {
     ///
     /// Replies `NOT_APPLIED` if the job has ended, or if the previous heartbeat is too recent.
     fn apply_heartbeat(&mut self, ticket: &JobTicket, report: &StoredReport) -> Result<Reply, V::Error> {
+        let may_declare_heartbeat = self.follows(ApplyRule::KeepWork)?;
         let (loaded, metrics) = self.load_task(ticket.key)?;
         let Some(state) = loaded.state.as_mut().filter(|state| is_job_unfinished(state, ticket)) else {
             return Ok(NOT_APPLIED);
@@ -118,6 +120,13 @@ impl<V: View> Batch<'_, V> {
 
         // A job normally starts with the receiver's HTTP 202 response. If that is lost or slow, a heartbeat starts it.
         let is_newly_started = mark_job_running(state, ticket, report.at_ms, metrics);
+        // A job that its 202 has started knows only the task's limits, and not yet the heartbeat that its reports declare.
+        if may_declare_heartbeat
+            && let Some(job) = state.jobs.get_mut(ticket.fire)
+            && is_time_to_store_heartbeat(job, report.at_ms)
+        {
+            job.terms.heartbeat_ms = job.terms.heartbeat_ms.or(ticket.terms.heartbeat_ms);
+        }
         let reply = store_heartbeat(state, ticket, report);
 
         if is_newly_started {

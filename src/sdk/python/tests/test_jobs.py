@@ -28,6 +28,7 @@ class Nodes:
 
     def receive(self, request):
         report = json.loads(request.content)
+        assert "status" not in report or request.headers["xcron-job-heartbeat"] == "60"
         claimant = report.pop("claimant", None)
         if claimant not in self.winners and report["status"] == "running":
             self.claimants.append(claimant)

@@ -49,6 +49,8 @@ const OUTPUT_TIMEOUT_MS = 3_000;
 const PROGRESS_MS = 1_000;
 /** The longest interval between heartbeats. They are sent even if the task needs none, to fetch cancellations. */
 const HEARTBEAT_MAX_MS = 10_000;
+/** The seconds without a report after which xcron counts the job as dead, unless its task sets another limit. */
+const DECLARED_HEARTBEAT = { "xcron-job-heartbeat": "60" };
 /**
  * The longest time between the starts of two report attempts, so that after a failover the new leader node hears from
  * the job before declaring it lost.
@@ -99,7 +101,7 @@ export class Reporter {
       try {
         // Mark this POST as a read, so that the sender throws the actual error instead of wrapping it in
         // UnknownOutcomeError, as it does for a write that may have been applied.
-        const options = { body, timeoutMs, signal, safety: "read" } as const;
+        const options = { body, headers: DECLARED_HEARTBEAT, timeoutMs, signal, safety: "read" } as const;
         const response = await sender.send<ReportResponse | null>("POST", path, options);
         // Check the body, so that a 200 from a server other than xcron is not mistaken for permission to run the job.
         if (typeof response?.cancel !== "boolean") throw new UnexpectedResponseError(200, "not a report's response");

@@ -109,6 +109,7 @@ describe("with scripted nodes and fake timers", () => {
     const [handler, onError] = [vi.fn(work), vi.fn()];
     const fetch = async (url: string, init: RequestInit) => {
       const { claimant, ...report } = JSON.parse(String(init.body));
+      if (report.status) expect(new Headers(init.headers).get("xcron-job-heartbeat")).toBe("60");
       if (report.status === "running" && !winners.has(claimant)) {
         const response = claim(claimant);
         if (!response) winners.add(claimant);

@@ -64,6 +64,24 @@ impl Leader {
 }
 
 #[test]
+fn a_claim_after_the_202_declares_a_heartbeat_once_the_group_is_upgraded() {
+    for is_upgraded in [false, true] {
+        let mut leader = one_shot(false).tracking();
+        if is_upgraded {
+            leader.apply(crate::history::begin_current_rules());
+        }
+        let declaring = leader.send();
+        let mut accepted = declaring;
+        accepted.terms.heartbeat_ms = None;
+        leader.settle(accepted, ACCEPTED);
+
+        leader.tell(by(1), declaring, RUNNING);
+        let heartbeat_ms = leader.state().jobs.running()[0].terms.heartbeat_ms;
+        assert_eq!(heartbeat_ms, is_upgraded.then_some(HEARTBEAT));
+    }
+}
+
+#[test]
 fn of_two_claims_that_race_the_first_committed_wins() {
     let mut leader = one_shot(false).tracking();
     let sent = leader.send();

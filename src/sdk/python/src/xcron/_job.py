@@ -66,7 +66,8 @@ class Heartbeats:
         self._interval = min(int(limit) / 3, INTERVAL_MAX) if re.fullmatch(r"[1-9][0-9]{0,8}", limit) else INTERVAL_MAX
         self._changed = threading.Condition()
         self._has_update = self._has_ended = self._is_abandoned = False
-        self._require_progress, self.has_progressed = require_progress, False
+        # Only the task can say how often progress is due.
+        self._require_progress, self.has_progressed = require_progress and bool(limit), False
         # The number of open `with job.heartbeat()` blocks.
         self._blocks = 0
 

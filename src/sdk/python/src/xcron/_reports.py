@@ -23,6 +23,8 @@ log = logging.getLogger("xcron")
 RETRY_INTERVAL_MAX = 5.0
 # The timeout of one report. Leaves one second of RETRY_INTERVAL_MAX for the pause after a heartbeat.
 TIMEOUT = 4.0
+# The seconds without a report after which xcron counts the job as dead, unless its task sets another limit.
+DECLARED_HEARTBEAT = {"xcron-job-heartbeat": "60"}
 PATHS_MAX = 4
 OUTPUT_TIMEOUT = 3.0
 # The most updates of live output in flight. They share httpx's 100 connections with heartbeats, which must not wait.
@@ -83,7 +85,7 @@ class Origins:
     def _post(self, settings: Settings, path: str, report: ReportRequest) -> ReportResponse:
         # Mark this POST as a read, so that `send` raises the actual error instead of wrapping it in
         # UnknownOutcomeError, as it does for a write that may have been applied.
-        call: Call[ReportResponse] = Call("POST", path, Effect.READ, report)
+        call: Call[ReportResponse] = Call("POST", path, Effect.READ, report, headers=DECLARED_HEARTBEAT)
         return send(self._transport.get(), settings, call)
 
     def send_output(self, path: str, update: OutputUpdate) -> None:

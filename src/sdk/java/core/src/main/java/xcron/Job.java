@@ -33,6 +33,8 @@ final class Job {
      */
     private static final Duration TICK = Duration.ofSeconds(1);
     private static final Duration TIMEOUT = Duration.ofSeconds(4);
+    /** The seconds without a report after which xcron counts the job as dead, unless its task sets another limit. */
+    private static final Map<String, String> DECLARED_HEARTBEAT = Map.of("xcron-job-heartbeat", "60");
     /** How long a report is retried. A report URL expires a week after the job's timeout, which is at most a week. */
     private static final Duration REPEAT_MAX = Duration.ofDays(14);
     private static final String INSTANCE = "Instance: " + hostName() + " (pid " + ProcessHandle.current().pid() + ")";
@@ -242,7 +244,7 @@ final class Job {
         }
         // Mark this POST as a read, so that the sender throws the actual error instead of wrapping it in
         // UnknownOutcome, as it does for a write that may have been applied.
-        JsonNode response = sender.with(timeout, 0).send("POST", to, body, Sender.Effect.READ, Map.of()).json();
+        JsonNode response = sender.with(timeout, 0).send("POST", to, body, Sender.Effect.READ, DECLARED_HEARTBEAT).json();
         // Check the body, so that a 200 from a server other than xcron is not mistaken for permission to run the job.
         if (!response.path("cancel").isBoolean()) {
             throw new XcronException("not the response to a report", null);
