@@ -192,6 +192,11 @@ fn write_limits(lines: &str, tokens: usize, is_wanted: bool, out: &mut impl Writ
                 "not exported: calendars ({calendars}). Add --all to include them: their tasks cannot be imported without them"
             ));
         }
+        if let moves @ 1.. = limits.iter().filter(|line| line.moved.is_some()).count() {
+            complain(&format!(
+                "not exported: moves ({moves}). Add --all to include them: receivers that have moved may need them to verify signatures"
+            ));
+        }
         let channels = limits.iter().filter(|line| line.channel.is_some()).count();
         let alerts = limits.iter().filter(|line| line.alert.is_some()).count();
         if channels > 0 {

@@ -190,7 +190,7 @@ fn count_input(parts: Parts<'_, impl BufRead>, format: Format) -> anyhow::Result
     for part in parts {
         let part = part?;
         tasks += part.tasks.len() as u64;
-        resources += (part.flows.len() + part.quotas.len() + part.named.len()) as u64;
+        resources += (part.flows.len() + part.quotas.len() + part.moves.len() + part.named.len()) as u64;
     }
 
     let text = format!(
@@ -282,12 +282,16 @@ async fn import(client: &Client, parts: Parts<'_, impl BufRead>, progress: &Prog
     Ok(tally)
 }
 
-/// Imports the flows of a part, and waits until every node knows them. Then imports its calendars, channels and alert rules. Each outcome has a name.
+/// Imports the flows and moves of a part, and waits until every node knows them. Then imports its calendars, channels and alert rules. Each outcome has a name.
 async fn with_flows(client: &Client, part: Part) -> anyhow::Result<(Part, Vec<(String, limits::Outcome)>)> {
     let mut outcomes = Vec::new();
     for (flow, owner) in &part.flows {
         let name = format!("flow {:?} of {}", flow.name, flow.namespace);
         outcomes.push((name, limits::import_flow(client, flow, owner.as_deref()).await?));
+    }
+    for line in &part.moves {
+        let name = format!("the move from {} of {}", line.origins.from, line.namespace);
+        outcomes.push((name, limits::import_move(client, line).await?));
     }
     if !outcomes.is_empty() {
         tokio::time::sleep(limits::SPREAD).await;

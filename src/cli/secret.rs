@@ -13,19 +13,20 @@ use crate::complain;
 use crate::exit::usage;
 use crate::online::{Api, Online};
 use crate::output::Format;
+use xcron_core::signing::subject_of;
 use xcron_runtime::secret::{BOM_WARNING, ClusterSecret, PEM_WARNING, has_public_key, read_key_file};
 use xcron_storage::identity::{DataDirectory, SECRET_FILE};
-use xcron_types::id::{DEFAULT, TaskId};
+use xcron_types::id::DEFAULT;
 
 const DATA: &str = "xcron-data";
 /// How long the local node may take to confirm the secret of the default data directory.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(3);
 const EXAMPLES: &str = "\
 Examples:
-  xcron secret billing                                      # of the local node
-  xcron secret billing --secret-file /etc/xcron/secret      # from the cluster secret
-  xcron secret billing --api https://10.0.0.1:8000          # from a node, with an admin token
-  xcron task create --sign-with billing --after 5s --to http://127.0.0.1:9000/
+  xcron secret http://127.0.0.1:9000                                  # of the local node
+  xcron secret https://shop.example --secret-file /etc/xcron/secret   # from the cluster secret
+  xcron secret https://shop.example --api https://10.0.0.1:8000       # from a node, with an admin token
+  xcron secret billing                                                # for tasks with --sign-with billing
 
 The secret is requested from a node if you pass --api, --profile or --token-file, or if there is no ./xcron-data.
 If ./xcron-data belongs to a stopped node and another answers at $XCRON_API (default: 127.0.0.1:8000), the running node's secret is printed.
@@ -34,7 +35,8 @@ While the cluster secret is being rotated, two secrets are printed: receivers sh
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct Args {
-    /// The name that tasks use in --sign-with
+    /// The receiver's URL, of which only the scheme, host and port count; or the name that tasks use in --sign-with
+    #[arg(value_name = "URL|NAME")]
     name: String,
     #[command(flatten)]
     online: Online,
@@ -62,10 +64,10 @@ impl SecretFile {
 }
 
 pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
-    let name = TaskId::parse(&args.name).map_err(|error| usage(format!("the name {:?} {error}", args.name)))?;
+    let name = subject_of(&args.name).map_err(usage)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
 
-    for secret in runtime.block_on(find_secrets(args, name.as_str()))? {
+    for secret in runtime.block_on(find_secrets(args, &name))? {
         args.format
             .result(&format!("{secret}\n"), &json!({ "secret": secret }))?;
     }

@@ -21,14 +21,14 @@ const EXAMPLES: &str = r#"Examples:
 
 A minimal jobs.toml:
   origins = ["http://127.0.0.1:8000"]
-  secret_file = "worker.secret"          # xcron secret worker > worker.secret
+  secret_file = "worker.secret"          # xcron secret http://127.0.0.1:8700 > worker.secret
 
   [jobs.clearing]
   command = ["/opt/billing/clear", "--all"]
 
 A task for it:
   xcron task create --cron @daily --tz UTC --to http://127.0.0.1:8700/ --body '{"job":"clearing"}' \
-      --sign-with worker --job-timeout 2h --job-heartbeat 5m
+      --job-timeout 2h
 
 SIGHUP reloads the file. SIGTERM waits for running commands, for up to stop_timeout."#;
 

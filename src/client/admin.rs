@@ -130,7 +130,8 @@ impl Client {
         self.request(Method::GET, "/v1/whoami")
     }
 
-    /// Reads the secrets that verify the signatures of callbacks. `name` is a task's `callback.sign_with`.
+    /// Reads the secrets that verify the signatures of callbacks. `name` is the receiver's URL, or a task's
+    /// `callback.sign_with`.
     pub fn get_secret(&self, name: &str) -> Request<SigningSecrets> {
         self.scoped(Method::GET, &format!("/v1/secrets/{}", segment(name)))
     }

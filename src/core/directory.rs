@@ -25,6 +25,8 @@ use crate::features::alerts::channel::Channel;
 use crate::features::alerts::rule::Rule;
 use crate::flow::{FlowLimits, FlowPause, Pace};
 use crate::quota::{FireQuota, FullQuota, Quota};
+use crate::signing::{Move, Signer, record_move};
+use crate::task::Callback;
 use xcron_schedule::{BusinessDays, Calendar};
 use xcron_types::id::NodeId;
 use xcron_types::limits::{FLOWS_MAX, QUOTAS_MAX, TOKENS_MAX};
@@ -75,6 +77,8 @@ pub struct Directory {
     pub calendar_version: u64,
     /// By the [`resource::Resource::WORD`] and the key of a resource that exists.
     pub owners: BTreeMap<(String, String), String>,
+    /// The latest bulk moves of each namespace, oldest first.
+    pub moves: BTreeMap<String, Vec<Move>>,
 }
 
 /// A change of the directory. Logs contain it: append-only.
@@ -110,6 +114,8 @@ pub enum Edit {
     RemoveCalendar(String),
     /// Writes a resource, and sets its owner. An empty one is none.
     WithOwner(String, Box<Edit>),
+    /// Adds a move of this namespace to [`Directory::moves`].
+    RecordMove(String, Move),
 }
 
 impl Edit {
@@ -144,6 +150,11 @@ impl Directory {
     /// The part of [`Self::quota`] that limits callbacks.
     pub fn fire_quota(&self, namespace: &str) -> FireQuota {
         self.quota(namespace).fires()
+    }
+
+    /// The signer for a request to `url`, which is one of the URLs of `callback`.
+    pub fn signer(&self, namespace: &str, callback: &Callback, url: &str) -> Signer {
+        Signer::of(callback, url, self.moves.get(namespace).map_or(&[], Vec::as_slice))
     }
 
     /// Whether the callbacks of any namespace are limited.
@@ -199,6 +210,7 @@ impl Directory {
                 next.calendar_version = next.calendar_version.max(calendar.version);
                 next.calendars.insert(key.clone(), calendar);
             }
+            Edit::RecordMove(namespace, new) => record_move(&mut next.moves, namespace, new),
             Edit::RemoveCalendar(key) => next.calendar_version += u64::from(next.calendars.remove(key).is_some()),
         }
         if next != *self {

@@ -13,7 +13,7 @@ mod revivable;
 
 pub use alerting::{NamedLine, SealedChannel, alerting_lines};
 pub use groups::GroupSet;
-pub use limits::{FlowLine, LimitLine, QuotaLine, limit_lines_of};
+pub use limits::{FlowLine, LimitLine, MoveLine, QuotaLine, limit_lines_of};
 pub use plan::{ImportPlan, Loss, Overdue, PlannedTask, plan};
 pub use revivable::RevivableTask;
 
@@ -193,6 +193,9 @@ pub fn line<'a>(task: &'a Task, state: &'a TaskState) -> Result<Line<'a>, serde_
     let mut spec = definition.with_id(task.id.id());
     spec.namespace = task.id.other_namespace().map(str::to_owned);
     spec.ledger = exported_ledger(task, state);
+    if !stored.callback.moved_from().is_empty() {
+        spec.progress.get_or_insert_default().moved_from = stored.callback.moved_from().to_vec();
+    }
     Ok(Line {
         v: LINE_V1,
         task: spec,

@@ -22,7 +22,7 @@ pub mod schedule;
 pub mod show;
 pub mod side_effects;
 pub mod sizes;
-mod url;
+pub(crate) mod url;
 
 pub use show::result_body;
 pub use xcron_types::json::{invalid, merge};

@@ -33,6 +33,7 @@ pub mod release;
 pub mod retry;
 pub mod secondary_index;
 pub mod share;
+pub mod signing;
 mod spent;
 pub mod stored;
 pub mod target;

@@ -251,10 +251,10 @@ fn request_option_fields(visit: &Visit) -> Vec<Field> {
             .options(["PUT", "PATCH", "DELETE", "GET", "HEAD"]),
         Field::new("timeout", Kind::Text, visit.t("Timeout"))
             .json_path("callback.timeout")
-            .example("10s"),
+            .example("5m"),
         Field::new("sign_with", Kind::Text, visit.t("Signing secret"))
             .json_path("callback.sign_with")
-            .help(visit.t("Its name, such as billing.")),
+            .help(visit.t("A name, such as billing. By default, each target has its own secret.")),
         Field::new("secret_headers", Kind::List, visit.t("Further secret headers"))
             .json_path("callback.secret_headers")
             .help(visit.t("Their names, separated by commas.")),

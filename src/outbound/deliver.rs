@@ -102,8 +102,7 @@ pub struct Attempt {
     pub now_ms: u64,
     /// Longest time of the attempt, in milliseconds; 0: [`DeliverOptions::timeout_ms`].
     pub timeout_ms: u64,
-    /// The name of the secret that signs the request.
-    pub sign_with: Option<Arc<str>>,
+    pub sign_with: xcron_core::signing::Signer,
     /// It needs a new connection: the target may close an idle one at the same moment, and the request would be lost.
     pub needs_own_connection: bool,
 }

@@ -104,7 +104,7 @@ struct Keys {
 
 impl Keys {
     fn signing_secrets(&self, namespace: &str, name: &str) -> Vec<SigningSecret> {
-        // Neither has a slash.
+        // A namespace has no slash. `name` may be an origin, which no other name equals, because those have no slash either.
         let of = format!("{namespace}/{name}");
         let keys = self.signing.iter().map(|key| hmac::Key::new(HMAC_SHA256, key));
         keys.map(|key| SigningSecret::new(hmac::sign(&key, of.as_bytes()).as_ref()))
@@ -173,7 +173,7 @@ impl ClusterSecret {
         self.keys.borrow().peer.clone()
     }
 
-    /// The secrets that sign the callbacks of this namespace with this name: one for each key, the first key's first. Nobody can
+    /// The secrets that sign the callbacks of this namespace with this name or origin: one for each key, the first key's first. Nobody can
     /// compute another one, or the key, from such a secret.
     pub fn signing_secrets(&self, namespace: &str, name: &str) -> Vec<SigningSecret> {
         self.keys.borrow().signing_secrets(namespace, name)

@@ -150,7 +150,7 @@ impl Identity {
 /// The secrets with which receivers verify the signatures of callbacks.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SigningSecrets {
-    /// The name that tasks use in `callback.sign_with`.
+    /// The receiver's scheme, host and port, or the name that tasks use in `callback.sign_with`.
     pub name: String,
     /// The namespace of the tasks that these secrets sign.
     pub namespace: String,

@@ -48,7 +48,7 @@ headers! {
     REQUEST_HEADERS:
     ID "webhook-id" "Identifies the run, and is the same on every attempt. Deduplicate on it.";
     TIMESTAMP "webhook-timestamp" "The start of the attempt, in Unix seconds.";
-    SIGNATURE "webhook-signature" "Standard Webhooks signatures, separated by spaces. Only with `callback.sign_with`.";
+    SIGNATURE "webhook-signature" "Standard Webhooks signatures, separated by spaces.";
     TASK_ID "xcron-task-id" "The id of the task.";
     NAMESPACE "xcron-namespace" "The namespace of the task.";
     DUE "xcron-due" "The time the run was due, in RFC 3339 and UTC.";

@@ -302,7 +302,7 @@ impl Parser<'_> {
 
     /// Reads the signing secrets from `secret`, from `secret_file`, or else from the environment.
     fn secrets(&self, file: &Document) -> anyhow::Result<Vec<SigningSecret>> {
-        const MALFORMED: &str = "must hold what 'xcron secret NAME' prints, which starts with whsec_";
+        const MALFORMED: &str = "must hold what 'xcron secret URL' prints, which starts with whsec_";
 
         if let Some(text) = &file.secret {
             if file.secret_file.is_some() {
@@ -318,7 +318,7 @@ impl Parser<'_> {
         }
 
         let Some(text) = (self.worker_variable)(SECRET_VARIABLE) else {
-            let reason = "`secret_file`, `secret` or WEBHOOK_SECRET is required: 'xcron secret NAME' prints the secret";
+            let reason = "`secret_file`, `secret` or WEBHOOK_SECRET is required: 'xcron secret URL' prints the secret";
             return Err(self.file_error(reason));
         };
         parse_secrets(&text).ok_or_else(|| config_error(format!("{SECRET_VARIABLE} {MALFORMED}")))

@@ -135,9 +135,9 @@ fn authenticate(secrets: &[SigningSecret], now_ms: u64, headers: &HeaderMap, bod
 
 fn unauthorized(error: &SignatureError) -> Refusal {
     let advice = match error {
-        SignatureError::Header(_) => "set `callback.sign_with` in the task",
+        SignatureError::Header(_) => "only signed requests of xcron are accepted",
         SignatureError::Mismatch => {
-            "the worker needs what 'xcron secret' prints for the task's `sign_with` and namespace"
+            "the worker needs what 'xcron secret' prints for the task's URL (or `sign_with`) and namespace"
         }
         SignatureError::Stale => "check the worker's clock",
     };

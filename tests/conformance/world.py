@@ -131,7 +131,8 @@ class World(ExitStack):
         environment = os.environ | {
             "APP_URL": self.url,
             "XCRON_API": ",".join(self.enter_context(Proxy([api], self.lost)).url if proxied else api for api in apis),
-            "WEBHOOK_SECRET": self.secret,
+            # The timers of the SDKs' examples name no secret.
+            "WEBHOOK_SECRET": " ".join([self.secret, *self.client.get_secrets(self.url)]),
             "DATABASE_URL": self.sql.url,
             "EVENTS": str(folder / "events"),
             **variables,

@@ -76,6 +76,7 @@ mod retry_many;
 mod runs;
 mod sdk;
 mod setup;
+mod signatures;
 mod targets;
 mod teams;
 mod test_clock;

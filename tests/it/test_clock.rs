@@ -21,7 +21,7 @@ use crate::harness::client::Client;
 use crate::harness::command::{captured, ends};
 use crate::harness::node::Place;
 use crate::harness::sink::Sink;
-use crate::harness::wall_ms;
+use crate::harness::{eventually, wall_ms};
 
 const HOUR: Duration = Duration::from_hours(1);
 const NOBODY: &str = "http://127.0.0.1:9/";
@@ -152,8 +152,13 @@ impl Receive for Jobs {
         );
         let start = async |_| {
             let (job, reporter) = (JobHeaders::parse(&head.headers)?, self.1.clone());
-            let work = async {
-                tokio::time::sleep(Duration::from_millis(200)).await;
+            let delay = if head.uri.path() == "/stuck" {
+                HOUR
+            } else {
+                Duration::from_millis(200)
+            };
+            let work = async move {
+                tokio::time::sleep(delay).await;
                 Ok::<_, String>("cleared".to_owned())
             };
             if head.uri.path() != "/silent" {
@@ -197,6 +202,36 @@ async fn a_signed_job_holds_the_clock_until_it_reports_or_the_wait_is_over() {
         );
         assert_eq!(reasons(&node, id).await, [reason]);
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_job_of_the_sdk_is_lost_after_a_minute_of_silence_unless_its_task_allows_more() {
+    let (node, listener) = (start(), TcpListener::bind("127.0.0.1:0").await.expect("a free port"));
+    let url = format!("http://{}/stuck", listener.local_addr().expect("bound"));
+    let secrets = node.client().get_secret(&url).await.expect("a secret").secrets;
+    let receiver = Receiver::new(secrets.iter().filter_map(|text| SigningSecret::parse(text)));
+    let reporter = Reporter::new([node.url()]).expect("an origin");
+    tokio::spawn(serve(listener, Arc::new(Jobs(receiver, reporter))));
+
+    for (id, heartbeat) in [("declared", None), ("stated", Some("2h"))] {
+        let callback = json!({"url": url, "completion": {"timeout": "3h", "heartbeat": heartbeat}});
+        create(
+            &node,
+            json!({"id": id, "schedule": {"after": "0s"}, "callback": callback}),
+        )
+        .await;
+        let has_reported = async || node.client().tasks().get(id).await.ok()?.running.first()?.heartbeat_at;
+        eventually("the job reports", has_reported).await;
+    }
+
+    let advance = AdvanceRequest {
+        by: Some(HOUR.into()),
+        to: None,
+        wait: "0s".parse().ok(),
+    };
+    node.advance_with(&advance).await.expect("it advances");
+    assert_eq!(reasons(&node, "declared").await, ["heartbeat_lost"]);
+    assert!(reasons(&node, "stated").await.is_empty());
 }
 
 #[tokio::test(flavor = "multi_thread")]

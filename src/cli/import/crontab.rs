@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use crate::import::found::{Command, Job, LineIdentity, ParsedJobs, SIGNED_WITH, Setting};
+use crate::import::found::{Command, Job, LineIdentity, ParsedJobs, Setting};
 
 mod columns;
 pub(super) mod exit_code;
@@ -288,9 +288,8 @@ fn worker_job(
     let id = format!("{}-{}", name::id_prefix(&name), identity.digest(timezone));
 
     let mut callback = setting.callback(&id, &json!({ "job": id }))?;
-    callback["sign_with"] = json!(SIGNED_WITH);
-    // cron has no timeout, and this is the longest. The heartbeat reveals a dead machine.
-    callback["completion"] = json!({ "timeout": "7d", "heartbeat": "5m" });
+    // cron has no timeout, and this is the longest.
+    callback["completion"] = json!({ "timeout": "7d" });
     let shell = command.shell.clone();
     found.commands.insert(id.clone(), command);
     let task = [

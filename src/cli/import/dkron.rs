@@ -12,8 +12,6 @@ use xcron_core::task::secret::masked;
 use xcron_schedule::split_timezone;
 use xcron_types::json::Timestamp;
 
-/// dkron's timeout of a request, in seconds.
-const TIMEOUT: &str = "30";
 /// The fields that say how a job has fared, and those of a request that have their like here.
 const STATE: [&str; 7] = [
     "id",
@@ -285,13 +283,14 @@ fn request(config: &BTreeMap<String, String>) -> Result<Value, String> {
     if let Some(body) = config.get("body") {
         callback.insert("body_text".to_owned(), json!(body));
     }
-    let timeout = config.get("timeout").map_or(TIMEOUT, |timeout| timeout.trim());
-    let unit = if timeout.ends_with(|c: char| c.is_ascii_digit()) {
-        "s"
-    } else {
-        ""
-    };
-    callback.insert("timeout".to_owned(), json!(format!("{timeout}{unit}")));
+    if let Some(timeout) = config.get("timeout").map(|timeout| timeout.trim()) {
+        let unit = if timeout.ends_with(|c: char| c.is_ascii_digit()) {
+            "s"
+        } else {
+            ""
+        };
+        callback.insert("timeout".to_owned(), json!(format!("{timeout}{unit}")));
+    }
     if let Some(codes) = config.get("expectCode") {
         let codes = codes.split(',').map(|code| code.trim().parse::<u16>());
         let codes = codes.collect::<Result<Vec<_>, _>>();
@@ -346,10 +345,7 @@ mod tests {
         .expect("a list");
         let places: Vec<&str> = found.not_imported.iter().map(|(place, _)| place.as_str()).collect();
         assert_eq!((places, found.jobs.len()), (vec!["job 1", "b", "a"], 1));
-        assert_eq!(
-            found.jobs[0].task["callback"],
-            json!({"url": "http://h/", "timeout": "30s"})
-        );
+        assert_eq!(found.jobs[0].task["callback"], json!({"url": "http://h/"}));
         assert_eq!(found.jobs[0].task["paused"], json!({"note": "disabled in dkron"}));
     }
 

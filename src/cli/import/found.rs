@@ -11,9 +11,6 @@ use xcron_schedule::Cron;
 /// Due times that are shown of each job.
 pub(super) const SHOWN_DUES: usize = 2;
 
-/// The name of the secret that signs the callbacks to a worker.
-pub(super) const SIGNED_WITH: &str = "worker";
-
 /// A command as the worker's file has it.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Command {

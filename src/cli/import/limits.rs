@@ -1,4 +1,4 @@
-//! Imports flows and quotas. Limits that are already set in the cluster are never overwritten.
+//! Imports flows, moves and quotas. Limits that are already set in the cluster are never overwritten.
 
 use std::time::Duration;
 
@@ -6,12 +6,15 @@ use serde::Deserialize;
 
 use crate::import::requests::send;
 use xcron_client::{Client, Request};
-use xcron_core::export::{FlowLine, QuotaLine};
+use xcron_core::export::{FlowLine, MoveLine, QuotaLine};
 use xcron_core::quota::FullQuota;
 use xcron_types::flows::{Flow, FlowLimits, FlowWriteQuery, PauseFlow};
+use xcron_types::json::Timestamp;
 use xcron_types::limits::FLOW_NAME_BYTES_MAX;
 use xcron_types::namespaces::SetQuota;
+use xcron_types::operations::{BulkRequest, BulkUpdate};
 use xcron_types::problem::Problem;
+use xcron_types::tasks::Filter;
 
 /// How long the import waits after writing a flow's limits, so that every node knows them before the flow's tasks are
 /// created. Each node reloads the limits once a second.
@@ -108,6 +111,25 @@ async fn send_or_abort(flow: &FlowLine, request: Request<Flow>) -> anyhow::Resul
             problem.detail
         ),
     }
+}
+
+/// Repeats a bulk move for its effect on signatures. It selects no task, because each exported task has its own URL.
+pub(super) async fn import_move(client: &Client, line: &MoveLine) -> anyhow::Result<Outcome> {
+    let mut update = BulkUpdate::default();
+    update.from = Some(line.origins.from.clone());
+    update.to = Some(line.origins.to.clone());
+    let no_task = Filter {
+        due_before: Some(Timestamp::from_millis(0)),
+        ..Filter::default()
+    };
+    let mut bulk = BulkRequest::update(no_task, update);
+
+    match send(client.bulk_preview(&bulk).param("namespace", &line.namespace)).await? {
+        Ok(preview) => bulk.confirm = Some(preview.confirm),
+        Err(problem) => return Ok(Outcome::NotImported(problem.detail)),
+    }
+    let response = send(client.bulk(&bulk).param("namespace", &line.namespace)).await?;
+    Ok(Outcome::of_write(response))
 }
 
 /// Imports the quota of a namespace, or the default quota, unless the cluster already has one.

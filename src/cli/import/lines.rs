@@ -33,6 +33,7 @@ impl Line {
             && envelope.channel.is_none()
             && envelope.alert.is_none()
             && envelope.calendar.is_none()
+            && envelope.moved.is_none()
     }
 }
 

@@ -8,7 +8,7 @@ use crate::import::ledgers::NamedLedger;
 use crate::import::lines::{Line, Lines, invalid};
 use crate::import::named::Named;
 use xcron_core::directory::resource::RESOURCES;
-use xcron_core::export::{FlowLine, Loss, NamedLine, Overdue, PlannedTask, QuotaLine, ReadLine, plan};
+use xcron_core::export::{FlowLine, Loss, MoveLine, NamedLine, Overdue, PlannedTask, QuotaLine, ReadLine, plan};
 use xcron_runtime::clock::Clock;
 use xcron_types::json::{JsonMembers, RawJson};
 
@@ -31,6 +31,7 @@ pub(super) struct Parts<'a, R> {
 pub(super) struct Part {
     pub(super) flows: Vec<(FlowLine, Option<String>)>,
     pub(super) quotas: Vec<QuotaLine>,
+    pub(super) moves: Vec<MoveLine>,
     pub(super) named: Vec<Named>,
     /// Each with its name for messages.
     pub(super) tasks: Vec<(String, PlannedTask)>,
@@ -85,6 +86,7 @@ impl<'a, R: BufRead> Parts<'a, R> {
                 .iter()
                 .find_map(|kind| Some((kind, members.get(kind.word).filter(|json| json.get() != "null")?)));
             part.quotas.extend(envelope.quota);
+            part.moves.extend(envelope.moved);
             if let Some(flow) = envelope.flow {
                 part.flows.push((flow, owner));
             } else if let Some((kind, json)) = named {

@@ -252,11 +252,18 @@ pub(super) fn reconcile(
 ) -> anyhow::Result<Updates> {
     let crontab_name = import.source;
     let ids_in_use: Vec<String> = tasks.iter().map(|task| task.id.clone()).collect();
+    let sign_with = tasks.iter().find_map(|task| task.definition.callback.sign_with.clone());
     let task_of_each_job = matching::take_matching_tasks(&crontab.jobs, &mut tasks, import)?;
     let unmatched_tasks = tasks;
 
     assign_ids(crontab, &task_of_each_job, ids_in_use, url_template);
     label_jobs(&mut crontab.jobs, crontab_name);
+    // A worker whose tasks name a secret has only that one.
+    if let Some(name) = sign_with.filter(|_| !crontab.commands.is_empty()) {
+        for job in &mut crontab.jobs {
+            job.task["callback"]["sign_with"] = json!(name);
+        }
+    }
 
     let updates = plan_updates(crontab, &task_of_each_job, &unmatched_tasks, import)?;
     note_tasks_without_line(crontab, &unmatched_tasks, crontab_name);

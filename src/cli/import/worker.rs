@@ -13,9 +13,10 @@ use serde::Serialize;
 use url::{Host, Url};
 
 use crate::exit::{CliError, Exit, usage};
-use crate::import::found::{Command, ParsedJobs, SIGNED_WITH};
+use crate::import::found::{Command, ParsedJobs};
 use crate::import::origins::Nodes;
 use crate::online::Api;
+use xcron_core::signing::subject_of;
 use xcron_types::limits::{LIVE_FIRES_MAX, WORKER_RUNS_MAX};
 use xcron_types::text::shell_word;
 use xcron_types::text_file::{self, Comments};
@@ -201,6 +202,12 @@ fn merge_jobs(text: &str, settings: &Settings<'_>) -> anyhow::Result<String> {
     if let Some(origins) = new.get_mut("origins").and_then(toml::Value::as_array_mut) {
         add_origins(origins, &settings.origins);
     }
+    // The file may have been written for another URL, whose tasks still need their secret.
+    if let (Some(toml::Value::String(listed)), Some(needed)) = (new.get_mut("secret"), &settings.secret)
+        && !needed.split(' ').any(|secret| listed.contains(secret))
+    {
+        listed.extend([" ", needed]);
+    }
     for (id, command) in &settings.jobs {
         let jobs = subtable(&mut new, "jobs")?;
         let job = subtable(jobs, id)?;
@@ -252,8 +259,7 @@ fn subtable<'t>(parent: &'t mut toml::Table, name: &str) -> anyhow::Result<&'t m
 }
 
 /// Reads the secret with which the worker verifies callbacks. Returns `None` if the current token may not read it.
-async fn read_signing_secret(api: &Api) -> anyhow::Result<Option<String>> {
-    let secret_name = SIGNED_WITH;
+async fn read_signing_secret(api: &Api, secret_name: &str) -> anyhow::Result<Option<String>> {
     match api
         .auxiliary_client()
         .get_secret(secret_name)
@@ -267,7 +273,7 @@ async fn read_signing_secret(api: &Api) -> anyhow::Result<Option<String>> {
 }
 
 /// The shell command with which an admin saves the signing secret to `file`.
-async fn fetch_secret_command(api: &Api, file: &Path) -> String {
+async fn fetch_secret_command(api: &Api, secret_name: &str, file: &Path) -> String {
     // The current token may be bound to a namespace, which the admin's command must then name. If the lookup
     // fails, the command is still useful as advice, so the error is ignored.
     let token_namespace = api
@@ -281,7 +287,7 @@ async fn fetch_secret_command(api: &Api, file: &Path) -> String {
         None => String::new(),
     };
 
-    let secret_name = SIGNED_WITH;
+    let secret_name = shell_word(secret_name);
     let file = shell_word(&file.to_string_lossy());
     format!("(umask 077; xcron secret {secret_name}{flag} > {file})")
 }
@@ -327,7 +333,12 @@ impl WorkerFile {
         crontab: &ParsedJobs,
         api: &Api,
     ) -> anyhow::Result<Self> {
-        let secret = read_signing_secret(api).await?;
+        let sign_with = crontab
+            .jobs
+            .iter()
+            .find_map(|job| job.task["callback"]["sign_with"].as_str());
+        let secret_name = subject_of(sign_with.unwrap_or(worker_url)).map_err(usage)?;
+        let secret = read_signing_secret(api, &secret_name).await?;
         let mut settings = Settings::without_secret(path, worker_url, crontab, api)?;
         let previous = read_previous(path)?;
 
@@ -356,10 +367,10 @@ impl WorkerFile {
             let secret_file = path.with_extension("secret");
             // The bare file name is enough, because the worker looks for it beside its configuration file.
             settings.secret_file = secret_file.file_name().map(PathBuf::from);
-            Some(fetch_secret_command(api, &secret_file).await)
+            Some(fetch_secret_command(api, &secret_name, &secret_file).await)
         };
 
-        // An existing file keeps its own settings, including its secret. It only gets the new jobs and nodes.
+        // An existing file keeps its own settings. It only gets the new jobs, nodes and secrets.
         let text = match &previous {
             Some(previous) => add_jobs_to_file(path, previous, &settings)?,
             None => format!("{HEADING}{}", toml::to_string(&settings)?),

@@ -88,7 +88,7 @@ struct CallbackFlags {
     /// Make each run a long job that responds with 202, and must report its result within this time, such as 2h
     #[arg(long, value_name = "DURATION")]
     job_timeout: Option<Duration>,
-    /// Fail a long job that sends no report for this long, such as 5m
+    /// Fail a long job that sends no report for this long [default: 1m with the worker or an SDK]
     #[arg(long, value_name = "DURATION")]
     job_heartbeat: Option<Duration>,
     /// Retry a long job that was accepted and has failed
@@ -97,7 +97,7 @@ struct CallbackFlags {
     /// Send up to this many runs that are due together in one request, as a JSON array (at most 1000, the default)
     #[arg(long, value_name = "RUNS", num_args = 0..=1, default_missing_value = "1000")]
     batch: Option<u32>,
-    /// Sign callbacks with this named secret (see 'xcron secret NAME')
+    /// Sign callbacks with this named secret, in place of their target's (see 'xcron secret')
     #[arg(long, value_name = "NAME")]
     sign_with: Option<String>,
     /// URL to notify of the outcome of each run

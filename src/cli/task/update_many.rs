@@ -74,6 +74,7 @@ impl UpdateMany {
 
 impl UpdateFlags {
     async fn run(self, api: &Api, show: Show, mut update: BulkUpdate) -> anyhow::Result<()> {
+        let is_move = update.from.is_some();
         update.patch = self.patch.as_deref().map(body::read).transpose()?;
         update.send_secrets = self.send_secrets.then_some(true);
         let filter = Filter {
@@ -100,6 +101,11 @@ impl UpdateFlags {
         };
         print_notes(shown_notes);
         if is_empty && show.is_for_people() {
+            // A move also concerns the signatures of tasks that have the new URL already, or get it later.
+            if is_move && !self.dry_run {
+                bulk.confirm = Some(preview.confirm);
+                api.sdk().bulk(&bulk).await?;
+            }
             return Ok(print("no tasks to change\n")?);
         }
         if self.dry_run {

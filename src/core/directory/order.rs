@@ -19,6 +19,7 @@ enum Subject {
 
     Quota(Option<String>),
     Resource(&'static str, String),
+    Moves(String),
     Cluster,
 }
 
@@ -40,6 +41,7 @@ impl Edit {
 
             Self::LimitNamespace(name, _) => Subject::Quota(Some(name.clone())),
             Self::SetQuota(name, ..) => Subject::Quota(name.clone()),
+            Self::RecordMove(namespace, _) => Subject::Moves(namespace.clone()),
             _ => (self.resource()).map_or(Subject::Cluster, |(word, key)| Subject::Resource(word, key.to_owned())),
         }
     }
@@ -52,6 +54,7 @@ impl Edit {
     pub fn namespace(&self) -> Option<&str> {
         match self {
             Self::AddToken(_, token) => token.namespace.as_deref(),
+            Self::RecordMove(namespace, _) => Some(namespace),
             _ => Some(parts_of(self.resource()?.1).0),
         }
     }

@@ -7,12 +7,13 @@ use crate::directory::resource::{RESOURCES, ResourceKind};
 use crate::export::alerting::{NamedLine, format_json_line, is_selected, resource_lines};
 use crate::flow::parts_of;
 use crate::quota::FullQuota;
+use crate::signing::Move;
 use xcron_types::alerts::{AlertDefinition, ChannelDefinition};
 use xcron_types::calendars::CalendarDefinition;
 
 const CALENDARS: &ResourceKind = &RESOURCES[0];
 
-/// One export line that holds a flow, a quota, a channel, an alert rule or a calendar.
+/// One export line that holds a flow, a quota, a move, a channel, an alert rule or a calendar.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct LimitLine {
     pub v: u32,
@@ -26,6 +27,8 @@ pub struct LimitLine {
     pub alert: Option<NamedLine<AlertDefinition>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub calendar: Option<NamedLine<CalendarDefinition>>,
+    #[serde(rename = "move", skip_serializing_if = "Option::is_none")]
+    pub moved: Option<MoveLine>,
 }
 
 impl LimitLine {
@@ -44,6 +47,14 @@ pub struct FlowLine {
     pub rate: Option<String>,
     pub concurrency: Option<u32>,
     pub paused: Option<FlowPauseLine>,
+}
+
+/// A bulk move, on which signatures depend (`core/signing.rs`).
+#[derive(Debug, Serialize, Deserialize)]
+pub struct MoveLine {
+    pub namespace: String,
+    #[serde(flatten)]
+    pub origins: Move,
 }
 
 /// The body of `POST /v1/flows/{name}/pause`.
@@ -65,13 +76,14 @@ impl QuotaLine {
     pub const DEFAULT: &str = "*";
 }
 
-/// Exports the flow limits, quotas and calendars in the cluster settings (`directory`), one per line.
+/// Exports the flow limits, quotas, moves and calendars in the cluster settings (`directory`), one per line.
 ///
 /// If `only_namespace` is set, exports only that namespace's settings, and leaves out the cluster's default quota.
 pub fn limit_lines_of(directory: &Directory, only_namespace: Option<&str>) -> String {
     let mut text = String::new();
     append_flow_lines(&mut text, directory, only_namespace);
     append_quota_lines(&mut text, directory, only_namespace);
+    append_move_lines(&mut text, directory, only_namespace);
     text + &resource_lines(CALENDARS, directory, only_namespace)
 }
 
@@ -109,6 +121,18 @@ fn append_quota_lines(text: &mut String, directory: &Directory, only_namespace: 
     let is_default_unlimited = directory.default_quota.is_free();
     if is_selected(pseudo_namespace, only_namespace) && !is_default_unlimited {
         text.push_str(&quota_line(pseudo_namespace, directory.default_quota));
+    }
+}
+
+fn append_move_lines(text: &mut String, directory: &Directory, only_namespace: Option<&str>) {
+    for (namespace, moves) in &directory.moves {
+        if !is_selected(namespace, only_namespace) {
+            continue;
+        }
+        for origins in moves.iter().cloned() {
+            let namespace = namespace.clone();
+            text.push_str(&format_json_line("move", &MoveLine { namespace, origins }, None));
+        }
     }
 }
 

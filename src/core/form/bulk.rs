@@ -202,7 +202,7 @@ impl UrlPrefix {
 const SEGMENT_ENDS: [char; 4] = ['/', '\\', '?', '#'];
 
 /// The path, query and fragment of a URL.
-fn after_origin(url: &str) -> &str {
+pub(crate) fn after_origin(url: &str) -> &str {
     let (_, from_host) = url.split_once("://").unwrap_or_default();
     from_host.find(SEGMENT_ENDS).map_or("", |start| &from_host[start..])
 }

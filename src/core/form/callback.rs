@@ -66,6 +66,7 @@ pub fn from_spec(given: api::Callback) -> Result<Callback, Invalid> {
         completion: completion.as_ref().map(handling::read_completion).transpose()?,
         batch_max: batch.as_ref().map(handling::read_batch_max).transpose()?,
         is_template: template == Some(true),
+        moved_from: Vec::new(),
     };
     let callback = Callback {
         url,

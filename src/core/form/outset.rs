@@ -1,8 +1,10 @@
 //! Validates the request fields `paused` and `progress`, which set the initial state of a new task.
 
+use crate::form::url;
+use crate::target::bare_target;
 use crate::task::{Definition, InitialState};
-use xcron_types::json::{Invalid, RawJson, Timestamp, must_be, parse};
-use xcron_types::limits::NOTE_CHARS_MAX;
+use xcron_types::json::{Invalid, RawJson, Timestamp, is_default, must_be, parse};
+use xcron_types::limits::{FORMER_ORIGINS_MAX, NOTE_CHARS_MAX};
 use xcron_types::v1::{PauseRequest, Progress};
 
 #[derive(serde::Deserialize)]
@@ -30,6 +32,22 @@ pub(super) fn read(paused: Option<&RawJson>, progress: Option<Progress>) -> Resu
         runs: runs.unwrap_or(0),
         last_success_ms: last_success.map(Timestamp::as_millis),
     })))
+}
+
+/// Takes `moved_from` out of `progress`, because it is stored with the callback.
+pub(super) fn take_moved_from(progress: &mut Option<Progress>) -> Result<Vec<String>, Invalid> {
+    let Some(given) = progress.as_mut().filter(|given| !given.moved_from.is_empty()) else {
+        return Ok(Vec::new());
+    };
+    let origins = std::mem::take(&mut given.moved_from);
+    progress.take_if(|rest| is_default(rest));
+
+    let is_origin = |text: &String| url::check(text).is_ok() && bare_target(text).as_ref() == Some(text);
+    if origins.len() > FORMER_ORIGINS_MAX || !origins.iter().all(is_origin) {
+        let expected = format!("at most {FORMER_ORIGINS_MAX} origins, such as https://old.example");
+        return Err(must_be("progress.moved_from", expected));
+    }
+    Ok(origins)
 }
 
 /// Parses the field `paused`, which is a boolean, or an object with the pause's details. `None` means not paused.

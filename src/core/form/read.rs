@@ -28,8 +28,12 @@ pub fn new_task(bytes: &[u8], namespace: &Namespace, now_ms: u64) -> Result<(Opt
 
 fn read_new(mut task: TaskSpec, namespace: &Namespace, now_ms: u64) -> Result<(Option<TaskId>, Definition), Invalid> {
     check_namespace(task.namespace.as_deref(), namespace.as_str())?;
+    let moved_from = outset::take_moved_from(&mut task.progress)?;
     let (id, outset) = (task.id.take(), outset::read(task.paused.value(), task.progress.take())?);
     let mut definition = definition(task, now_ms).map_err(DefinitionError::into_invalid)?;
+    if !moved_from.is_empty() {
+        definition.callback.set_moved_from(moved_from);
+    }
     if let Some(outset) = outset {
         outset::check(&outset, &definition)?;
         // An export does not name a task's API, so the copy gets the same presumption as a stored task.
@@ -99,13 +103,14 @@ pub fn whole(bytes: &[u8], namespace: &str, now_ms: u64) -> Result<Definition, I
 
 /// Like [`whole`], but the error tells whether the stored task's `period` could make the definition valid.
 pub fn replacement(bytes: &[u8], namespace: &str, now_ms: u64) -> Result<Definition, DefinitionError> {
-    let task: TaskSpec =
+    let mut task: TaskSpec =
         from_members(JsonMembers::parse(bytes)?).or_else(|error| of_response(bytes).unwrap_or(Err(error)))?;
     check_namespace(task.namespace.as_deref(), namespace)?;
     if task.id.is_some() {
         return Err(malformed("`id` belongs in the path, not in the body").into());
     }
 
+    let moved_from = outset::take_moved_from(&mut task.progress)?;
     // An empty `progress` only marks the copy of a stored task, which an import may write in two steps.
     if task.progress.as_ref().is_some_and(|progress| !is_default(progress)) {
         return Err(malformed("`progress` applies only to POST /v1/tasks").into());
@@ -115,10 +120,11 @@ pub fn replacement(bytes: &[u8], namespace: &str, now_ms: u64) -> Result<Definit
     if outset.is_none() && !task.paused.is_keep() {
         return Err(malformed("`paused` cannot be changed here: call POST /v1/tasks/{id}/pause or /resume").into());
     }
-    Ok(Definition {
-        outset,
-        ..definition(task, now_ms)?
-    })
+
+    let mut definition = definition(task, now_ms)?;
+    definition.outset = outset;
+    definition.callback.set_moved_from(moved_from);
+    Ok(definition)
 }
 
 /// Reads what `GET` has returned, without what only the node sets. `None` if it is no such response.

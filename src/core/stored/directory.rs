@@ -26,6 +26,7 @@ sections! {
     RULES = 10,
     CALENDARS = 11,
     OWNERS = 12,
+    MOVES = 13,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -52,6 +53,7 @@ pub fn encode_directory(directory: &Directory) -> Vec<u8> {
     let calendars = (directory.calendar_version, &directory.calendars);
     sections.put(CALENDARS, (directory.calendar_version != 0).then_some(calendars));
     sections.put(OWNERS, unless_empty(&directory.owners));
+    sections.put(MOVES, unless_empty(&directory.moves));
     let record = DirectoryV1 {
         revision: directory.revision,
         sections,
@@ -79,6 +81,7 @@ pub fn decode_directory(bytes: &[u8]) -> Result<Directory, RecordError> {
         calendar_version,
         revision: record.revision,
         owners: record.sections.get(WHAT, OWNERS)?.unwrap_or_default(),
+        moves: record.sections.get(WHAT, MOVES)?.unwrap_or_default(),
         replicas: record.sections.get(WHAT, REPLICAS)?,
         tokens: record.sections.get(WHAT, TOKENS)?.unwrap_or_default(),
         flows: record.sections.get(WHAT, FLOWS)?.unwrap_or_default(),
@@ -96,6 +99,18 @@ pub fn decode_directory(bytes: &[u8]) -> Result<Directory, RecordError> {
 mod tests {
     use super::*;
     use crate::directory::Edit;
+
+    #[test]
+    fn a_move_is_frozen() {
+        let (from, to) = ("a".to_owned(), "b".to_owned());
+        let edit = Edit::RecordMove("n".to_owned(), crate::signing::Move { from, to });
+        assert_eq!(postcard::to_stdvec(&edit).expect("it encodes"), b"\x10\x01n\x01a\x01b");
+
+        let moved = Directory::default().edited(&edit).expect("room");
+        let frozen = b"\x01\x01\x01\x0d\x08\x01\x01n\x01\x01a\x01b";
+        assert_eq!(encode_directory(&moved), frozen);
+        assert_eq!(decode_directory(frozen), Ok(moved));
+    }
 
     #[test]
     fn the_new_quotas_are_frozen_and_leave_no_trace_when_they_are_removed() {

@@ -71,6 +71,7 @@ sections! {
     FIXED_DELAY = 37,
     /// Marks a one-shot of the original API.
     ORIGINAL_API = 38,
+    MOVED_FROM = 39,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -402,6 +403,7 @@ fn put_handling(sections: &mut Sections<'_>, handling: Option<&RareCallbackOptio
         completion,
         batch_max,
         is_template,
+        moved_from,
     }) = handling
     {
         sections.put(CAPTURE, capture.map(|capture| capture as u8));
@@ -409,6 +411,7 @@ fn put_handling(sections: &mut Sections<'_>, handling: Option<&RareCallbackOptio
         sections.put(COMPLETION, *completion);
         sections.put(BATCH, *batch_max);
         sections.put(TEMPLATE, is_template.then_some(()));
+        sections.put(MOVED_FROM, (!moved_from.is_empty()).then_some(moved_from));
     }
 }
 
@@ -420,6 +423,7 @@ fn handling(sections: &Sections<'_>) -> Result<Option<Box<RareCallbackOptions>>,
         completion: sections.get(WHAT, COMPLETION)?,
         batch_max: sections.get(WHAT, BATCH)?,
         is_template: sections.has(TEMPLATE),
+        moved_from: sections.get(WHAT, MOVED_FROM)?.unwrap_or_default(),
     };
     Ok(handling.boxed())
 }

@@ -30,7 +30,7 @@ pub struct Callback {
     pub timeout_ms: u64,
     pub success: Success,
     pub on_result: Option<OnResult>,
-    /// The name of the secret that signs the requests. `None`: they are not signed.
+    /// The name of the secret that signs the requests. `None`: the secret of each request's target.
     pub sign_with: Option<String>,
     /// Set it with [`RareCallbackOptions::boxed`].
     pub handling: Option<Box<RareCallbackOptions>>,
@@ -66,6 +66,16 @@ impl Callback {
 
     pub fn is_template(&self) -> bool {
         self.handling.as_ref().is_some_and(|handling| handling.is_template)
+    }
+
+    /// See [`RareCallbackOptions::moved_from`].
+    pub fn moved_from(&self) -> &[String] {
+        self.handling.as_ref().map_or(&[], |handling| &handling.moved_from)
+    }
+
+    pub fn set_moved_from(&mut self, moved_from: Vec<String>) {
+        let others = self.handling.take().map(|handling| *handling).unwrap_or_default();
+        self.handling = RareCallbackOptions { moved_from, ..others }.boxed();
     }
 
     /// The header `content-type` of a request with a body.

@@ -74,8 +74,8 @@ impl Definition {
         }
     }
 
-    /// Whether both ask for the same task. The order of members and the blanks in a JSON body do not matter, nor does
-    /// the API.
+    /// Whether both ask for the same task. The order of members and the blanks in a JSON body do not matter, nor do
+    /// the API and the callback's former origins.
     pub fn is_same(&self, other: &Self) -> bool {
         if self == other {
             return true;
@@ -88,6 +88,7 @@ impl Definition {
         let meaning = |definition: &Self| {
             let mut definition = definition.clone();
             definition.unexpected_api = None;
+            definition.callback.set_moved_from(Vec::new());
             if definition.callback.form == BodyForm::Json {
                 definition.callback.body = canonical(&String::from_utf8_lossy(&definition.callback.body)).into_bytes();
             }

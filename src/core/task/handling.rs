@@ -21,6 +21,8 @@ pub struct RareCallbackOptions {
     pub batch_max: Option<u16>,
     /// Whether placeholders in the callback are replaced (`core/template.rs`).
     pub is_template: bool,
+    /// The former origins of the URL, newest first (`core/signing.rs`). The leader keeps them, and only an export shows them.
+    pub moved_from: Vec<String>,
 }
 
 impl RareCallbackOptions {

@@ -10,6 +10,7 @@ use xcron_core::flow::flow_key_of;
 use xcron_core::form::result_body;
 use xcron_core::op::{AttemptResult, Settle};
 use xcron_core::retry::{RetryPlan, TargetAnswer};
+use xcron_core::signing::Signer;
 use xcron_core::task::parked::ParkedRun;
 use xcron_core::task::{
     Captured, FireKey, JobTerms, Method, Misfire, MisfirePolicy, Success, Task, TaskState, Trigger,
@@ -107,7 +108,7 @@ impl LoadedTask {
             generation: fire.generation,
             now_ms,
             timeout_ms: self.timeout_ms,
-            sign_with: self.sign_with.clone(),
+            sign_with: self.sign_with.clone().map_or(Signer::Target, Signer::Named),
             needs_own_connection: self.at_most_once || attempt.attempt > 1,
         }
     }

@@ -9,7 +9,9 @@ use http::header::ACCEPT_ENCODING;
 use http::header::{ACCEPT, HeaderMap, HeaderName, HeaderValue, USER_AGENT};
 use uuid::Uuid;
 
+use crate::deliver::site::Site;
 use crate::deliver::{Attempt, Extras};
+use xcron_core::signing::Signer;
 use xcron_runtime::secret::ClusterSecret;
 use xcron_types::id::FireId;
 use xcron_types::instant::rfc3339_ms;
@@ -64,10 +66,7 @@ pub(super) fn write_webhook_headers(
     let (mut fire_id, mut number) = (String::with_capacity(32), itoa::Buffer::new());
     attempt.fire_id.write_to(&mut fire_id);
     let (timestamp, namespace) = (number.format(attempt.now_ms / 1_000), attempt.task_id.namespace());
-    if let Some(name) = &attempt.sign_with {
-        let signature = secret.sign_callback(namespace, name, &fire_id, timestamp, &attempt.body);
-        put(webhook::SIGNATURE, &signature);
-    }
+    put(webhook::SIGNATURE, &signatures(attempt, secret, &fire_id, timestamp));
     put(webhook::ID, &fire_id);
     put(webhook::TIMESTAMP, timestamp);
     put(webhook::NAMESPACE, valid(namespace));
@@ -94,6 +93,27 @@ pub(super) fn write_webhook_headers(
             put(name, valid(value));
         }
     }
+}
+
+/// The value of `webhook-signature`.
+fn signatures(attempt: &Attempt, secret: &ClusterSecret, id: &str, timestamp: &str) -> String {
+    let sign = |subject: &str| secret.sign_callback(attempt.task_id.namespace(), subject, id, timestamp, &attempt.body);
+    let former_origins: &[String] = match &attempt.sign_with {
+        Signer::Named(name) => return sign(name),
+        Signer::Target => &[],
+        Signer::MovedTarget(origins) => origins,
+    };
+
+    // The origin comes from the URL that is being called, so no request gets the signature of another target.
+    let Some(site) = Site::of(&attempt.url) else {
+        return String::new();
+    };
+    let mut signatures = sign(&site.name);
+    for origin in former_origins {
+        signatures.push(' ');
+        signatures.push_str(&sign(origin));
+    }
+    signatures
 }
 
 pub(super) fn add_defaults(headers: &mut HeaderMap) {

@@ -31,7 +31,7 @@ pub(super) fn attempt(url: Arc<str>) -> Attempt {
         generation: 4,
         now_ms: NOW_MS,
         timeout_ms: 0,
-        sign_with: None,
+        sign_with: xcron_core::signing::Signer::Target,
         needs_own_connection: false,
     }
 }
@@ -135,6 +135,9 @@ async fn a_target_is_sent_every_header_and_the_body_byte_for_byte() {
     assert_eq!(seen[0].body, body.as_bytes());
     let mut headers = seen[0].headers.clone();
     headers.sort();
+    // Its value depends on the target's port.
+    let signature = headers.iter().position(|(name, _)| name == "webhook-signature");
+    headers.remove(signature.expect("it is signed"));
     let host = target.address().to_string();
     let length = body.len().to_string();
     let expected = [

@@ -98,7 +98,7 @@ fn attempt(url: String) -> Attempt {
         generation: 1,
         now_ms: 0,
         timeout_ms: 0,
-        sign_with: None,
+        sign_with: xcron_core::signing::Signer::Target,
         needs_own_connection: false,
     }
 }

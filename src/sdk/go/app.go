@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-var errNoTimers = errors.New("xcron: timers need both Config.URL and Config.SignWith")
+var errNoTimers = errors.New("xcron: timers need Config.URL")
 
 // App is a [Receiver] that keeps finished runs and timers in your database. Tx is the type of your transactions.
 type App[Tx any] struct {

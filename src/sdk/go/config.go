@@ -13,7 +13,7 @@ var tableName = regexp.MustCompile(`^[a-z_][a-z0-9_]{0,49}$`)
 
 // Config configures a [Receiver] or an [App]. A Receiver uses only the first four fields.
 type Config struct {
-	// Secret is the output of `xcron secret NAME`. During a rotation, it has several secrets separated by white space.
+	// Secret is the output of `xcron secret URL`. During a rotation, it has several secrets separated by white space.
 	// Required.
 	Secret string
 	// Logger gets the SDK's messages, and the lines of [Run.Log]. Default: [slog.Default].
@@ -25,7 +25,7 @@ type Config struct {
 
 	// URL is where xcron reaches the App, such as "https://shop.example/xcron". Required for timers.
 	URL string
-	// SignWith is the NAME of Secret. Required for timers.
+	// SignWith names a secret that signs the timers, in place of the secret of URL.
 	SignWith string
 	// Concurrency is how many timers run at once in all processes together. Default: as many as they can take.
 	Concurrency int
@@ -61,7 +61,7 @@ func (c *Config) resolve() error {
 		return errors.New("xcron: Config.ReconcileEvery and Config.Lease must be at least a second")
 	case !tableName.MatchString(c.TimersTable):
 		return errors.New("xcron: Config.TimersTable has up to 50 lower-case letters, digits and underscores")
-	case (c.URL == "") != (c.SignWith == ""):
+	case c.URL == "" && c.SignWith != "":
 		return errNoTimers
 	case c.URL == "":
 		return nil

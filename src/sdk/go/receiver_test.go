@@ -116,7 +116,6 @@ func TestABatchRespondsWithoutItsHungRun(t *testing.T) {
 func TestABadConfigNamesItsField(t *testing.T) {
 	for field, config := range map[string]xcron.Config{
 		"Secret":      {Secret: "shop"},
-		"SignWith":    {Secret: secret, URL: "http://shop.invalid"},
 		"URL":         {Secret: secret, URL: "/xcron", SignWith: "shop"},
 		"Lease":       {Secret: secret, Lease: 15},
 		"MaxJobs":     {Secret: secret, MaxJobs: -1},

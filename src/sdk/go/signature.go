@@ -17,7 +17,7 @@ const signatureTolerance = 5 * time.Minute
 type signingKeys [][]byte
 
 func parseSecrets(secrets string) (signingKeys, error) {
-	invalid := errors.New("xcron: Config.Secret must be whsec_ and base64, as `xcron secret NAME` prints it")
+	invalid := errors.New("xcron: Config.Secret must be whsec_ and base64, as `xcron secret URL` prints it")
 
 	var keys signingKeys
 	for _, secret := range strings.Fields(secrets) {
@@ -41,7 +41,7 @@ func (keys signingKeys) verify(header http.Header, body []byte) (time.Time, erro
 	timestamp := header.Get("Webhook-Timestamp")
 	signatures := strings.Fields(header.Get("Webhook-Signature"))
 	if len(signatures) == 0 {
-		return time.Time{}, errors.New("the request is not signed: set callback.sign_with in the task")
+		return time.Time{}, errors.New("the request is not signed")
 	}
 
 	// With a dot in the id, the signed text could be split into another id, timestamp and body.

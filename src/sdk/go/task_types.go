@@ -37,7 +37,7 @@ type TaskSpec struct {
 // Callback is the request that xcron sends for each run.
 type Callback struct {
 	URL string `json:"url"`
-	// SignWith names the secret that signs the request. A [Receiver] refuses unsigned requests.
+	// SignWith names a secret that signs the request, in place of the secret of URL.
 	SignWith string `json:"sign_with,omitzero"`
 	// Body is sent as JSON.
 	Body any `json:"body,omitzero"`
@@ -88,7 +88,7 @@ func (c Callback) MarshalJSON() ([]byte, error) {
 type Completion struct {
 	// Timeout is the longest time that the job may take. Required.
 	Timeout Duration `json:"timeout,omitzero"`
-	// Heartbeat is how soon xcron notices that the job's process has died. By default, only the timeout shows that.
+	// Heartbeat is how soon xcron notices that the job's process has died. Default: a minute, with a [Receiver].
 	Heartbeat Duration `json:"heartbeat,omitzero"`
 	// Rerun retries a failed job according to the task's Retry.
 	Rerun bool `json:"rerun,omitzero"`

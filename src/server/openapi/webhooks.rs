@@ -13,13 +13,7 @@ use xcron_types::webhook::{
 /// Describes the requests that a node sends to receivers, as the `webhooks` object of the OpenAPI document.
 #[inline]
 pub(super) fn webhooks(generator: &mut SchemaGenerator) -> Value {
-    let common_parameters = REQUEST_HEADERS.iter().map(|header| {
-        let (name, _) = header;
-        // Only tasks with `callback.sign_with` send a signature.
-        let is_required = *name != SIGNATURE;
-        parameter(header, is_required)
-    });
-    let common_parameters: Vec<_> = common_parameters.collect();
+    let common_parameters: Vec<_> = REQUEST_HEADERS.iter().map(required_header).collect();
 
     json!({
         "callback": callback(&common_parameters),
@@ -118,7 +112,7 @@ fn batched_callback(generator: &mut SchemaGenerator) -> Value {
         "parameters": [
             required_header(&("webhook-id", "Identifies this request. Deduplicate on the `id` of each run instead.")),
             required_header(&("webhook-timestamp", "The start of the attempt, in Unix seconds.")),
-            optional_header(&(SIGNATURE, "Standard Webhooks signatures, separated by spaces. Only with `callback.sign_with`.")),
+            required_header(&(SIGNATURE, "Standard Webhooks signatures, separated by spaces.")),
             required_header(&("xcron-namespace", "The namespace of the tasks.")),
             required_header(&run_count_header),
             optional_header(&timeout_header),

@@ -6,11 +6,12 @@ use axum::extract::State;
 
 use crate::Shared;
 use crate::http::{ApiError, Json, NoStore, Operation, Path, PathParameter, Routes};
-use xcron_types::id::{Namespace, TaskId};
+use xcron_core::signing::subject_of;
+use xcron_types::id::Namespace;
 use xcron_types::problem::Code;
 use xcron_types::tokens::{self, Scope};
 
-/// Derives the secrets that sign callbacks, from a namespace and a `callback.sign_with` name. Returns `None` if the
+/// Derives the secrets that sign callbacks, from a namespace and an origin or a `callback.sign_with` name. Returns `None` if the
 /// node does not have the cluster's secret.
 pub type SigningSecrets = Arc<dyn Fn(&str, &str) -> Option<Vec<String>> + Send + Sync>;
 
@@ -22,19 +23,19 @@ pub(crate) fn routes() -> Routes {
 struct SecretName(String);
 
 impl PathParameter for SecretName {
-    const DESCRIPTION: &str = "The name that tasks use in `callback.sign_with`.";
+    const DESCRIPTION: &str =
+        "The receiver's URL, with slashes written as `%2F`, or the name that tasks use in `callback.sign_with`.";
     const EXAMPLE: &str = "billing";
 
     fn parse(text: String) -> Result<Self, ApiError> {
-        TaskId::parse(&text).map_err(|error| ApiError::malformed(format!("the secret's name {error}")))?;
-        Ok(Self(text))
+        subject_of(&text).map(Self).map_err(ApiError::malformed)
     }
 }
 
 static GET: Operation = Operation {
     id: "getSecret",
     summary: "Get a signing secret",
-    description: "Every name has a secret. It is derived from the cluster secret, the namespace and the name.",
+    description: "Every target (scheme, host and port) and every name has a secret in each namespace, which is derived from the cluster secret.",
     scope: Some(Scope::Admin),
     ..Operation::get("/v1/secrets/{name}")
 };

@@ -23,6 +23,7 @@ use xcron_core::op::job::JobTicket;
 use xcron_core::origin::origin_text;
 use xcron_core::reason::NoAnswer;
 use xcron_core::retry::TargetAnswer;
+use xcron_core::signing::moved_from_after_edit;
 use xcron_core::target::target_of;
 use xcron_core::task::secret::UrlVisibility;
 use xcron_core::task::{
@@ -349,6 +350,10 @@ async fn build_test_task(
     // Responses mask secrets as `***`. If the client sends that mask back, use the stored value.
     let stored_callback = stored.as_ref().map(|view| &view.task.definition.callback);
     restore_secrets(&mut definition.callback, stored_callback)?;
+    if let Some(stored) = stored_callback {
+        let moved_from = moved_from_after_edit(stored, &definition.callback);
+        definition.callback.set_moved_from(moved_from);
+    }
 
     // The callback's placeholders can count business days, so they need the dates of the task's calendar.
     let directory = load_directory(api, timeout).await?;
@@ -444,6 +449,7 @@ fn build_attempt(
     // The generation rises with each new Raft leader. A receiver may reject a lower one than it has seen, so send the
     // highest among the task's recorded attempts.
     let generation = highest_generation(&view.state);
+    let directory = api.directory.known().unwrap_or_default();
 
     let body = if callback.batch_max().is_some() {
         // A receiver that expects batches gets a batch of one run.
@@ -479,7 +485,7 @@ fn build_attempt(
         // A test call is due at the moment when it is made.
         now_ms: fire.due_ms,
         timeout_ms: callback.timeout_ms,
-        sign_with: callback.sign_with.as_deref().map(Into::into),
+        sign_with: directory.signer(namespace.as_str(), callback, &callback.url),
         // Avoid pooled connections: the receiver may be closing one right now, and a test call is not retried.
         needs_own_connection: true,
     };

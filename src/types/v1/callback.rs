@@ -60,7 +60,7 @@ object! {
         /// Replace placeholders such as `{{due:%Y-%m-%d}}` in the body, the header values, and the URL's path and query.
         /// Default: `true` for a recurring task without `batch`, where unknown placeholders stay as they are, and else `false`.
         template: Option<bool> => bool,
-        /// The name of the secret that signs each request, following Standard Webhooks. `xcron secret` prints it. Default: unsigned.
+        /// The name of a secret that signs each request, in place of its target's secret. `xcron secret` prints either.
         #[schemars(pattern(ID_PATTERN))]
         sign_with: Option<String> => String,
         /// A second request that notifies you of each run's outcome.
@@ -134,7 +134,8 @@ object! {
     pub struct Completion {
         /// How long the job may run before it fails with `job_timeout`: from `1s` to `7d`.
         timeout: Option<Duration> => Duration,
-        /// How long the job may go without a report before it fails with `heartbeat_lost`: from `1s` to `timeout`. Default: no limit.
+        /// How long the job may go without a report before it fails with `heartbeat_lost`: from `1s` to `timeout`.
+        /// Default: what the job's reports declare, which is a minute for the worker and the SDKs, or else no limit.
         heartbeat: Option<Duration> => Duration,
         /// Whether a job that was accepted and has failed is tried again, according to the task's `retry`. Default: `false`.
         rerun: Option<bool> => bool,

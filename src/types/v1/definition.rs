@@ -254,6 +254,8 @@ object! {
         runs: Option<u32>,
         /// The value of the placeholder `last_success`.
         last_success: Option<Timestamp>,
+        /// The former origins of `callback.url`, whose secrets also sign its requests.
+        moved_from: Vec<String>,
     }
 }
 

@@ -97,7 +97,7 @@ async fn main() -> Result<(), xcron_client::BoxError> {
             .split(',')
             .fold(Client::builder(), xcron_client::Builder::endpoint)
             .build()?,
-        receiver: Receiver::new(SigningSecret::parse(&setting("WEBHOOK_SECRET"))),
+        receiver: Receiver::new(setting("WEBHOOK_SECRET").split(' ').filter_map(SigningSecret::parse)),
         reporter: Reporter::new(api.split(','))?,
     });
     let routes = Router::new()

@@ -61,7 +61,7 @@ fn start_container(place: &Place, manifest: &str) -> Worker {
 
     for variable in manifest.lines().filter(|line| line.contains("secretKeyRef")) {
         let value = match between(variable, "key: ", "}")[0] {
-            "webhook" => run_as_operator("xcron secret worker"),
+            "webhook" => run_as_operator("xcron secret http://report.shop.svc.cluster.local:8700"),
             "database" => DATABASE_URL.to_owned(),
             key => panic!("the Secret has no key {key}"),
         };

@@ -28,9 +28,8 @@ func main() {
 	client, err := xcron.NewClient(xcron.ClientConfig{}) // reads XCRON_API and XCRON_TOKEN
 	exitOn(err)
 	shop, err := OpenShop(ctx, pool, client, xcron.Config{
-		URL:      os.Getenv("APP_URL") + "/xcron",
-		SignWith: "shop",
-		Secret:   os.Getenv("WEBHOOK_SECRET"),
+		URL:    os.Getenv("APP_URL") + "/xcron",
+		Secret: os.Getenv("WEBHOOK_SECRET"),
 	})
 	exitOn(err)
 

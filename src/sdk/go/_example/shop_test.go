@@ -28,7 +28,7 @@ func startShop(t *testing.T, node *xcrontest.Node) (shop *Shop, url string) {
 	t.Cleanup(server.Close)
 
 	// The long timeout keeps a busy machine from looking like an outage.
-	config := xcron.Config{URL: server.URL + "/xcron", SignWith: "shop", Secret: node.Secret("shop"), ScheduleTimeout: time.Minute}
+	config := xcron.Config{URL: server.URL + "/xcron", Secret: node.Secret(server.URL), ScheduleTimeout: time.Minute}
 	shop = must(OpenShop(t.Context(), pool, node.Client, config))
 	t.Cleanup(func() { shop.app.Stop(t.Context()) })
 

@@ -13,7 +13,7 @@ func PollBank(ctx context.Context, client *xcron.Client, appURL string) error {
 	_, err := client.PutTask(ctx, xcron.TaskSpec{
 		ID:       "poll-bank",
 		Schedule: xcron.FixedDelay(5 * time.Second),
-		Callback: xcron.Callback{URL: appURL + "/xcron/poll", SignWith: "shop", Timeout: xcron.Duration(time.Minute)},
+		Callback: xcron.Callback{URL: appURL + "/xcron/poll", Timeout: xcron.Duration(time.Minute)},
 	})
 	return err
 }

@@ -6,5 +6,4 @@ tasks:
     overdue_after: 15m
     callback:
       url: ${APP_URL}/xcron/clearing
-      sign_with: shop
-      completion: {timeout: 2h, heartbeat: 1m, rerun: true}
+      completion: {timeout: 2h, rerun: true}

@@ -134,7 +134,7 @@ func (n *Node) check(err error) {
 	}
 }
 
-// Secret returns the value for [xcron.Config.Secret] that belongs to a name in SignWith.
+// Secret returns the value for [xcron.Config.Secret] that belongs to a URL, or to a name in SignWith.
 func (n *Node) Secret(name string) string {
 	n.t.Helper()
 

@@ -35,7 +35,7 @@ Session = async_sessionmaker(engine)
 
 app = FastAPI()
 url = os.environ["APP_URL"] + "/xcron/timers"
-timers = xcron.AsyncTimers(xcron.AsyncClient(), Session.begin, url=url, sign_with="shop")
+timers = xcron.AsyncTimers(xcron.AsyncClient(), Session.begin, url=url)
 app.post("/xcron/timers")(callback(xcron.Receiver(os.environ["WEBHOOK_SECRET"]))(timers.receive))
 
 

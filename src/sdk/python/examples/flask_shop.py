@@ -22,7 +22,7 @@ app.config["SQLALCHEMY_DATABASE_URI"] = os.environ["DATABASE_URL"]
 db = SQLAlchemy(app)
 add_tables(db.metadata)
 
-timers = xcron.Timers(xcron.Client(), database(app, db), url=os.environ["APP_URL"] + "/xcron/timers", sign_with="shop")
+timers = xcron.Timers(xcron.Client(), database(app, db), url=os.environ["APP_URL"] + "/xcron/timers")
 app.post("/xcron/timers")(callback(xcron.Receiver(os.environ["WEBHOOK_SECRET"]))(timers.receive))
 
 

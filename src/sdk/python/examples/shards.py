@@ -11,7 +11,7 @@ def serve_timers(app, client, receiver, engines, release) -> dict[str, xcron.Tim
     timers = {}
     for shard, engine in engines.items():
         path = f"/xcron/timers/{shard}"
-        timers[shard] = xcron.Timers(client, engine.begin, url=os.environ["APP_URL"] + path, sign_with="shop")
+        timers[shard] = xcron.Timers(client, engine.begin, url=os.environ["APP_URL"] + path)
         timers[shard].handler("release")(release)
         app.post(path, endpoint=path)(callback(receiver)(timers[shard].receive))
     return timers

@@ -79,9 +79,8 @@ def create_tasks(shop: str) -> None:
         overdue_after="15m",  # alerts even if the job is still running
         callback={
             "url": f"{shop}/clear",
-            "sign_with": "shop",
             "body": {"day": "{{period}}"},
-            "completion": {"timeout": "2h", "heartbeat": "1m", "rerun": True},
+            "completion": {"timeout": "2h", "rerun": True},
         },
     )
 
@@ -90,12 +89,12 @@ def create_tasks(shop: str) -> None:
         client.create_task(
             id=f"price-4711-{version}",
             schedule={"at": f"2100-01-04 {at}", "timezone": "Europe/Berlin"},
-            callback={"url": f"{shop}/price", "sign_with": "shop", "body": change},
+            callback={"url": f"{shop}/price", "body": change},
             retry="persistent",
         )
 
 
-timers = xcron.Timers(client, transaction, url=os.environ["APP_URL"] + "/timers", sign_with="shop")
+timers = xcron.Timers(client, transaction, url=os.environ["APP_URL"] + "/timers")
 timers.create_table()
 app.post("/timers")(callback(receiver)(timers.receive))
 

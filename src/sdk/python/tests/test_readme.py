@@ -19,7 +19,7 @@ pytestmark = pytest.mark.xcron(clock="2100-01-01T00:00:00Z")
 def shop(xcron_node, monkeypatch, tmp_path):
     """Serves the example shop, and yields the global variables that its code defines."""
     monkeypatch.setenv("XCRON_API", xcron_node.url)
-    monkeypatch.setenv("WEBHOOK_SECRET", *xcron_node.client.get_secrets("shop"))
+    monkeypatch.setenv("WEBHOOK_SECRET", xcron_node.secret())
     monkeypatch.chdir(tmp_path)
     for module in "catalog", "ledger":
         monkeypatch.setitem(sys.modules, module, Mock())

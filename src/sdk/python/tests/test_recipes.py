@@ -84,7 +84,7 @@ def test_only_the_unpaid_order_is_released(
     recipe: str, xcron_node: DevNode, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
 ) -> None:
     monkeypatch.setenv("XCRON_API", xcron_node.url)
-    monkeypatch.setenv("WEBHOOK_SECRET", *xcron_node.client.get_secrets("shop"))
+    monkeypatch.setenv("WEBHOOK_SECRET", xcron_node.secret())
     monkeypatch.setenv("APP_URL", xcron_node.serve(request.getfixturevalue(recipe).app))
     with httpx.Client(base_url=os.environ["APP_URL"], trust_env=False, timeout=PATIENCE) as http:
         assert [http.post(path).json() for path in ("/place", "/place", "/pay/1")] == [1, 2, True]
@@ -97,7 +97,7 @@ def test_only_the_unpaid_order_is_released(
 def test_each_shard_runs_its_own_timers(xcron_node: DevNode, monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     released = []
     app = flask.Flask("shop")
-    receiver = xcron.Receiver(xcron_node.client.get_secrets("shop"))
+    receiver = xcron.Receiver(xcron_node.secret())
     engines = {shard: create_engine(f"sqlite:///{tmp_path}/{shard}") for shard in ("east", "west")}
     monkeypatch.setenv("APP_URL", xcron_node.serve(app))
 

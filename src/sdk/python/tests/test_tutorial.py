@@ -48,7 +48,7 @@ class TestOrders(OrderFaults):
         monkeypatch.chdir(tmp_path)
         names, client = {}, xcron_node.client
         exec(FILES["shop.py"], names)
-        app = names["create_app"](client, xcron.Receiver(client.get_secrets("shop"), origins=xcron_node.url))
+        app = names["create_app"](client, xcron.Receiver(xcron_node.secret(), origins=xcron_node.url))
         app.testing = True
         monkeypatch.setenv("SHOP", xcron_node.serve(app))
         yield SimpleNamespace(

@@ -35,7 +35,7 @@ export type ReceiverOptions = Settings &
   (
     | {
         /**
-         * One or several signing secrets, as `xcron secret NAME` prints them. The constructor throws if this is
+         * One or several signing secrets, as `xcron secret URL` prints them. The constructor throws if this is
          * `undefined`, as from an unset environment variable.
          */
         secret: string | readonly string[] | undefined;
@@ -179,7 +179,8 @@ export class Receiver {
   /**
    * Creates an endpoint for long jobs, which responds 202. If xcron grants this process the sole right to run the job,
    * `handler` runs in the background with heartbeats, and its result is reported. The task must set
-   * `callback.completion`. A handler that blocks the event loop stops its heartbeats and its live output.
+   * `callback.completion`. A handler that blocks the event loop stops its heartbeats and its live output,
+   * and counts as dead after a minute, or after the task's `heartbeat`.
    */
   job<Body = unknown>(handler: (job: Job<Body> & RunLog) => unknown, { testCalls }: HandlerOptions = {}): Endpoint {
     const origins = this.#settings.reportOrigins ?? env("XCRON_API");

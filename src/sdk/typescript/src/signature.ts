@@ -17,7 +17,7 @@ export class Verifier {
   readonly #secrets: Uint8Array<ArrayBuffer>[];
   readonly #toleranceMs: number;
 
-  /** Takes the secrets of `xcron secret NAME`, as a list or separated by white space. */
+  /** Takes the secrets of `xcron secret URL`, as a list or separated by white space. */
   constructor(secret: string | readonly string[], toleranceMs = 300_000) {
     const texts = [secret].flat().flatMap((text) => text.split(/\s+/).filter(Boolean));
     if (texts.length === 0) throw new TypeError("the signing secret is empty");

@@ -46,6 +46,8 @@ export class TestNode extends Xcron {
   readonly #stopNode: () => Promise<void>;
   readonly #bin: string;
   readonly #servers: Server[] = [];
+  /** The server for the next `serve`, if `secret` has needed its URL. */
+  #reserved: Promise<Server> | undefined;
 
   private constructor(
     readonly url: string,
@@ -102,24 +104,30 @@ export class TestNode extends Xcron {
     await promisify(execFile)(this.#bin, ["apply", "--file", file, "--yes", "--api", this.url], options);
   }
 
-  /** The signing secret for tasks with `sign_with: name`. */
-  async secret(name: string, namespace?: string): Promise<string> {
-    const path = `/v1/secrets/${segment(name)}`;
+  /** The signing secret for a URL or a name in `sign_with`. Default: for the URL that the next `serve` returns. */
+  async secret(name?: string, namespace?: string): Promise<string> {
+    const path = `/v1/secrets/${segment(name ?? urlOf(await (this.#reserved ??= this.#listen())))}`;
     return (await this.request<Schemas["SigningSecrets"]>("GET", path, { namespace })).secrets.join(" ");
   }
 
   /** Serves an app on a free loopback port until the node stops, and returns its URL. */
   async serve(app: RequestListener): Promise<string> {
-    const server = createServer(app).listen(0, "127.0.0.1");
-    this.#servers.push(server);
-    await once(server, "listening");
-    return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
+    const server = this.#reserved ?? this.#listen();
+    this.#reserved = undefined;
+    return urlOf((await server).on("request", app));
   }
 
   /** Stops the node and the apps started by `serve`. The node removes its data. */
   async stop(): Promise<void> {
     await this.#stopNode();
     for (const server of this.#servers.splice(0)) server.close().closeAllConnections();
+  }
+
+  async #listen(): Promise<Server> {
+    const server = createServer().listen(0, "127.0.0.1");
+    this.#servers.push(server);
+    await once(server, "listening");
+    return server;
   }
 
   async #advance(body: Schemas["AdvanceRequest"]): Promise<Attempt[]> {
@@ -159,4 +167,8 @@ function announcedUrl(child: ChildProcessWithoutNullStreams): Promise<string | u
       resolve(/^xcron listens on (http:\/\/[\d.]+:\d+)/.exec(line)?.[1]),
     );
   }).finally(() => clearTimeout(timer));
+}
+
+function urlOf(server: Server): string {
+  return `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
 }

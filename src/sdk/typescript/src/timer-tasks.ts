@@ -31,7 +31,7 @@ export interface TimerDefinition extends TaskOptions {
 
 export interface Target {
   url: string;
-  sign_with: string;
+  sign_with?: string;
 }
 
 /** The number of rows handled at a time. Even with the largest definitions, their tasks fit into one batch request. */

@@ -19,8 +19,8 @@ import { atLeast, encode, idle, isEdgeRuntime, isRecord, randomId } from "./util
 export interface TimersOptions {
   /** The URL at which the application serves `receive`, as xcron reaches it. Give all instances the same one. */
   url: string | (() => string);
-  /** The name of the secret with which xcron signs the callbacks. */
-  signWith: string;
+  /** The name of the secret with which xcron signs the callbacks. Default: the secret of the URL. */
+  signWith?: string | undefined;
   /** How long `schedule` waits for each xcron node to respond, in milliseconds. Default: 500. */
   timeoutMs?: number | undefined;
   /**
@@ -89,14 +89,15 @@ export class Timers<Tx> {
   #worksInBackground = !isEdgeRuntime();
 
   constructor(client: Xcron, database: Database<Tx>, { url, signWith, ...options }: TimersOptions) {
-    if (!url || !signWith) throw new TypeError("timers need `url` and `signWith`");
+    if (!url) throw new TypeError("timers need `url`");
 
     const concurrency = checkLimit("concurrency", options.concurrency);
     const timeoutMs = atLeast(1, "timeoutMs", options.timeoutMs ?? 500);
     const everyMs = Math.ceil(atLeast(1_000, "reconcileEveryMs", options.reconcileEveryMs ?? 30_000));
     const onError = options.onError ?? ((error: unknown): void => console.warn("xcron: timers:", error));
     const table = options.table ?? "xcron_timers";
-    const target = (): Target => ({ url: typeof url === "string" ? url : url(), sign_with: signWith });
+    const named = signWith ? { sign_with: signWith } : {};
+    const target = (): Target => ({ url: typeof url === "string" ? url : url(), ...named });
 
     this.#processConcurrency = checkLimit("processConcurrency", options.processConcurrency);
     this.#timeoutMs = timeoutMs;

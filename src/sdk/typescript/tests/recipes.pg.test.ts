@@ -17,7 +17,7 @@ const database = sharedPostgres(HOST);
 
 test.for((process.env.STACKS ?? "pg knex").split(" "))("with %s, the order's state decides", async (stack, { xcron }) => {
   const SHOP_URL = `http://${await freeAddress(HOST)}`;
-  const node = { XCRON_API: xcron.url, WEBHOOK_SECRET: await xcron.secret("shop") };
+  const node = { XCRON_API: xcron.url, WEBHOOK_SECRET: await xcron.secret(SHOP_URL) };
   const own = { SHOP_URL, HOST, PORT: new URL(SHOP_URL).port, DATABASE_URL: database.url };
   const env = { ...process.env, XCRON_TOKEN: "", XCRON_NAMESPACE: "", NODE_ENV: "production", ...node, ...own };
   const [program, ...flags] = COMMANDS[stack] ?? ["node", "serve.js", stack];
@@ -32,7 +32,7 @@ test.for((process.env.STACKS ?? "pg knex").split(" "))("with %s, the order's sta
   await database.pool.query("INSERT INTO orders VALUES ('without-timer', 'unpaid')");
   for (const id of ["paid", "paid", "without-timer"]) expect(await pay(id)).toEqual({ result: true });
   // On a busy machine, `schedule` may have given up on the node, and left its task to `reconcile`.
-  const callback = { url: `${SHOP_URL}/timers`, sign_with: "shop", body: { reconcile: "" } };
+  const callback = { url: `${SHOP_URL}/timers`, body: { reconcile: "" } };
   await xcron.tasks.create({ schedule: { after: "1s" }, callback });
   await xcron.advance("1h");
 

@@ -8,7 +8,7 @@ import { problem } from "./support.js";
 async function openShop(xcron: TestNode, framework: "express" | "fetch" = "express") {
   vi.resetModules();
   vi.stubEnv("XCRON_API", xcron.url).stubEnv("XCRON_TOKEN", "").stubEnv("XCRON_NAMESPACE", "");
-  vi.stubEnv("WEBHOOK_SECRET", await xcron.secret("shop")).stubEnv("SHOP_DB", ":memory:");
+  vi.stubEnv("WEBHOOK_SECRET", await xcron.secret()).stubEnv("SHOP_DB", ":memory:");
   const app =
     framework === "express"
       ? (await import("./readme/app.js")).app

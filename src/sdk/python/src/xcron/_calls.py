@@ -336,7 +336,7 @@ def resolve(*, idempotency_key: str | None = None, **which: Unpack["t.ResolveReq
 
 
 def get_secrets(name: str, /) -> Call[list[str]]:
-    """Reads the secrets that verify callbacks with this `sign_with`: two during a rotation, otherwise one."""
+    """Reads the secrets that verify callbacks to this URL, or with this `sign_with`: two during a rotation."""
     return Call("GET", _path("secrets", name), READ, pick="secrets")
 
 

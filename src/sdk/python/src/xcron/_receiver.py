@@ -131,7 +131,7 @@ class Receiver:
     ) -> None:
         """Creates a receiver.
 
-        - `secret` is the output of `xcron secret NAME`, or several, or `xcron.UNSIGNED` to accept anyone.
+        - `secret` is the output of `xcron secret URL`, or several, or `xcron.UNSIGNED` to accept anyone.
         - `origins` are the nodes that long jobs report to. `ca_file` and `transport` apply to those reports. The
           origins in a request are ignored, because they are not signed.
         - `store` remembers runs, by default 100,000 in memory. Across processes and restarts, use a `SqlStore`.

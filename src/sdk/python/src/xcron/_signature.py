@@ -21,9 +21,9 @@ def parse_secrets(secret: str | Sequence[str] | None) -> list[bytes]:
         keys = [base64.b64decode(text.removeprefix("whsec_"), validate=True) for text in texts]
     except ValueError:
         keys = [b""]
-    # Require the prefix, to catch users who pass the secret's name (`sign_with`) instead of its value.
+    # Require the prefix, to catch users who pass the URL or the secret's name instead of its value.
     if not all(keys) or not all(text.startswith("whsec_") for text in texts):
-        raise ValueError("a secret must be 'whsec_' and base64, as `xcron secret NAME` prints it")
+        raise ValueError("a secret must be 'whsec_' and base64, as `xcron secret URL` prints it")
     return keys
 
 

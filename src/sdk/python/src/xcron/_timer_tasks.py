@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 from ._client import Client
 from ._errors import RejectedError
-from .types import FireRef, Problem, Task
+from .types import Callback, FireRef, Problem, Task
 
 log = logging.getLogger("xcron")
 
@@ -65,7 +65,12 @@ def delete_tasks(client: Client, timers: Sequence[TimerRow]) -> None:
 class TimerTasks:
     client: Client
     url: str
-    sign_with: str
+    sign_with: str | None
+
+    @property
+    def target(self) -> Callback:
+        """The part of a callback that says where it goes, and which secret signs it."""
+        return {"url": self.url} if self.sign_with is None else {"url": self.url, "sign_with": self.sign_with}
 
     @property
     def flow(self) -> str:
@@ -114,7 +119,7 @@ class TimerTasks:
             # A new interval would otherwise cancel the run in progress, which may be the one that does this setup.
             open_runs="keep",
             schedule={"every": every},
-            callback={"url": self.url, "sign_with": self.sign_with, "template": True, "body": body, "timeout": "1m"},
+            callback={**self.target, "template": True, "body": body, "timeout": "1m"},
             # While the application is down, one run keeps retrying and alerts once, instead of every run failing.
             overlap="skip",
             retry={"max_attempts": 1000, "initial_delay": every, "factor": 1, "max_delay": "7d"},
@@ -150,7 +155,7 @@ class TimerTasks:
             "id": timer.task_id,
             "name": f"{timer.id[:100]} (due {due:%Y-%m-%dT%H:%M:%SZ})" if is_late else timer.id[:128],
             "schedule": schedule,
-            "callback": {"url": self.url, "sign_with": self.sign_with, "body": body},
+            "callback": {**self.target, "body": body},
         }
 
     def _handler_flow(self, handler: str) -> str:

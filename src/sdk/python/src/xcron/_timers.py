@@ -98,7 +98,7 @@ class Timers:
         database: Database,
         *,
         url: str | Callable[[], str],
-        sign_with: str,
+        sign_with: str | None = None,
         timeout: float = 0.5,
         reconcile_every: timedelta = timedelta(seconds=30),
         table: str = "xcron_timers",

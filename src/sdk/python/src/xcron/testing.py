@@ -15,7 +15,7 @@ from contextlib import ExitStack, contextmanager
 from datetime import datetime, timedelta
 from socketserver import ThreadingMixIn
 from typing import Any, NotRequired, Self, TypedDict
-from wsgiref.simple_server import WSGIRequestHandler, WSGIServer, make_server
+from wsgiref.simple_server import WSGIRequestHandler, WSGIServer
 
 import httpx
 
@@ -62,6 +62,7 @@ class DevNode:
             raise FileNotFoundError(f"{name} was not found: put xcron on the PATH, or set XCRON_BIN")
         start = clock if isinstance(clock, str) else clock.isoformat()
         self._program = path
+        self._reserved: socket.socket | None = None
         with ExitStack() as stack:
             log = stack.enter_context(tempfile.TemporaryFile())
             command = [path, "dev", "--clock", start, "--port", "0", "--until-stdin-ends"]
@@ -125,7 +126,13 @@ class DevNode:
 
     def serve(self, app: Callable[..., Any]) -> str:
         """Serves a WSGI or ASGI application until the node is closed, and returns its URL."""
-        return self._stack.enter_context(serve(app))
+        listener, self._reserved = self._reserved or _bind(), None
+        return self._stack.enter_context(_serve_on(listener, app))
+
+    def secret(self) -> str:
+        """The signing secret for the URL that the next `serve` returns."""
+        self._reserved = self._reserved or self._stack.enter_context(_bind())
+        return " ".join(self.client.get_secrets(_url_of(self._reserved)))
 
     def close(self) -> None:
         """Stops the applications and the node, which removes its data."""
@@ -189,9 +196,26 @@ def _stop(process: subprocess.Popen[bytes]) -> None:
 @contextmanager
 def serve(app: Callable[..., Any]) -> Iterator[str]:
     """Serves an application on a free loopback port, in a thread, and yields its URL. ASGI needs uvicorn."""
+    with _serve_on(_bind(), app) as url:
+        yield url
+
+
+def _bind() -> socket.socket:
+    # asyncio turns off Nagle's algorithm only if the socket names its protocol. It would cost 40 ms a callback.
+    listener = socket.socket(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP)
+    listener.bind(("127.0.0.1", 0))
+    return listener
+
+
+def _url_of(listener: socket.socket) -> str:
+    return f"http://127.0.0.1:{listener.getsockname()[1]}"
+
+
+@contextmanager
+def _serve_on(listener: socket.socket, app: Callable[..., Any]) -> Iterator[str]:
     is_asgi = inspect.iscoroutinefunction(app) or inspect.iscoroutinefunction(type(app).__call__)
-    with (_serve_asgi if is_asgi else _serve_wsgi)(app) as port:
-        yield f"http://127.0.0.1:{port}"
+    with listener, (_serve_asgi if is_asgi else _serve_wsgi)(listener, app):
+        yield _url_of(listener)
 
 
 class _WsgiServer(ThreadingMixIn, WSGIServer):
@@ -206,32 +230,36 @@ class _QuietHandler(WSGIRequestHandler):
 
 
 @contextmanager
-def _serve_wsgi(app: Callable[..., Any]) -> Iterator[int]:
-    with make_server("127.0.0.1", 0, app, _WsgiServer, _QuietHandler) as server:
+def _serve_wsgi(listener: socket.socket, app: Callable[..., Any]) -> Iterator[None]:
+    with _WsgiServer(listener.getsockname(), _QuietHandler, bind_and_activate=False) as server:
+        server.socket.close()
+        server.socket = listener
+        server.server_name, server.server_port = listener.getsockname()
+        server.setup_environ()
+        server.set_app(app)
+        server.server_activate()
+
         threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
         try:
-            yield server.server_port
+            yield
         finally:
             server.shutdown()
 
 
 @contextmanager
-def _serve_asgi(app: Callable[..., Any]) -> Iterator[int]:
+def _serve_asgi(listener: socket.socket, app: Callable[..., Any]) -> Iterator[None]:
     import uvicorn
 
     server = uvicorn.Server(uvicorn.Config(app, log_config=None, timeout_graceful_shutdown=_STOP_SECS))
-    # asyncio turns off Nagle's algorithm only if the socket names its protocol. It would cost 40 ms a callback.
-    with socket.socket(socket.AF_INET, socket.SOCK_STREAM, socket.IPPROTO_TCP) as listener:
-        listener.bind(("127.0.0.1", 0))
-        thread = threading.Thread(target=server.run, args=([listener],), daemon=True)
-        thread.start()
-        try:
-            deadline = time.monotonic() + _START_SECS
-            while not server.started:
-                if not thread.is_alive() or time.monotonic() > deadline:
-                    raise XcronError("the application did not start")
-                time.sleep(0.01)
-            yield listener.getsockname()[1]
-        finally:
-            server.should_exit = True
-            thread.join(2 * _STOP_SECS)
+    thread = threading.Thread(target=server.run, args=([listener],), daemon=True)
+    thread.start()
+    try:
+        deadline = time.monotonic() + _START_SECS
+        while not server.started:
+            if not thread.is_alive() or time.monotonic() > deadline:
+                raise XcronError("the application did not start")
+            time.sleep(0.01)
+        yield
+    finally:
+        server.should_exit = True
+        thread.join(2 * _STOP_SECS)

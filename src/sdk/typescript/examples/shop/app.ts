@@ -8,7 +8,7 @@ import { database, type Price, setPrice } from "./store.js";
 
 const store = new SqlStore(database);
 await store.createTable();
-const receiver = new Receiver({ secret: process.env.WEBHOOK_SECRET, store }); // from `xcron secret shop`
+const receiver = new Receiver({ secret: process.env.WEBHOOK_SECRET, store }); // from `xcron secret $SHOP_URL`
 process.once("SIGTERM", () => void receiver.close().then(() => process.exit()));
 
 const clear = receiver.job<{ day: string }>(async (job) => {

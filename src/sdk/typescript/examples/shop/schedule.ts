@@ -4,7 +4,7 @@ import { Timers, Xcron } from "xcron";
 import { database, stateOf } from "./store.js";
 
 const xcron = new Xcron(); // XCRON_API, XCRON_TOKEN, XCRON_NAMESPACE
-const to = (path: string, body?: unknown) => ({ url: `${process.env.SHOP_URL}${path}`, body, sign_with: "shop" });
+const to = (path: string, body?: unknown) => ({ url: `${process.env.SHOP_URL}${path}`, body });
 
 // Clear payments at 01:00 on business days, as a long job.
 export async function scheduleClearing(holidays: string[]) {
@@ -17,7 +17,7 @@ export async function scheduleClearing(holidays: string[]) {
     callback: {
       ...to("/clear", { day: "{{period}}" }),
       template: true,
-      completion: { timeout: "2h", heartbeat: "1m", rerun: true }, // `rerun` needs a job that is safe to repeat
+      completion: { timeout: "2h", rerun: true }, // `rerun` needs a job that is safe to repeat
     },
   });
 }
@@ -30,7 +30,7 @@ export async function schedulePrice(sku: string, cents: number, at: Date) {
 }
 
 // Release an unpaid order after 30 minutes. The timer commits with the order.
-export const timers = new Timers(xcron, database, { url: () => `${process.env.SHOP_URL}/timers`, signWith: "shop" });
+export const timers = new Timers(xcron, database, { url: () => `${process.env.SHOP_URL}/timers` });
 await timers.createTable();
 timers.handler("release", (tx, { body }) =>
   tx.prepare("UPDATE orders SET state = 'released' WHERE id = ? AND state = 'unpaid'").run(body));

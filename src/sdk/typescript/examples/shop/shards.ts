@@ -7,7 +7,7 @@ import { expressHandler } from "xcron/express";
 // Call this at startup for each shard, and schedule with the timers of the order's shard.
 export function openShard(app: Express, receiver: Receiver, name: string, pool: Pool) {
   const path = `/timers/${name}`;
-  const timers = new Timers(new Xcron(), postgres(pool), { url: `${process.env.SHOP_URL}${path}`, signWith: "shop" });
+  const timers = new Timers(new Xcron(), postgres(pool), { url: `${process.env.SHOP_URL}${path}` });
 
   timers.handler("release", (tx, { body }) =>
     tx.query("UPDATE orders SET state = 'released' WHERE id = $1 AND state = 'unpaid'", [body]));

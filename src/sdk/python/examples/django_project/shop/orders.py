@@ -18,7 +18,7 @@ from xcron.django import database
 from .models import Order
 
 DB = router.db_for_write(Order)
-timers = xcron.Timers(xcron.Client(), database(DB), url=os.environ["APP_URL"] + "/xcron/timers", sign_with="shop")
+timers = xcron.Timers(xcron.Client(), database(DB), url=os.environ["APP_URL"] + "/xcron/timers")
 
 
 @transaction.atomic(DB)

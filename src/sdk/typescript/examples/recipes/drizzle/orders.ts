@@ -10,7 +10,7 @@ import { orders } from "./schema.js";
 const db = drizzle({ connection: { connectionString: process.env.DATABASE_URL } });
 db.$client.on("error", console.error); // otherwise a lost idle connection ends the process
 const url = `${process.env.SHOP_URL}/timers`;
-export const timers = new Timers(new Xcron(), fromDrizzle(db, "postgresql", sql), { url, signWith: "shop" });
+export const timers = new Timers(new Xcron(), fromDrizzle(db, "postgresql", sql), { url });
 const inState = (id: string, state: string) => and(eq(orders.id, id), eq(orders.state, state));
 
 timers.handler<string>("release", (tx, { body: id }) =>

@@ -4,7 +4,7 @@ import { fromKnex, Timers, Xcron } from "xcron";
 
 const db = knex({ client: "pg", connection: process.env.DATABASE_URL });
 const url = `${process.env.SHOP_URL}/timers`;
-export const timers = new Timers(new Xcron(), fromKnex(db, "postgresql"), { url, signWith: "shop" });
+export const timers = new Timers(new Xcron(), fromKnex(db, "postgresql"), { url });
 
 timers.handler<string>("release", (tx, { body: id }) =>
   tx("orders").where({ id, state: "unpaid" }).update({ state: "released" }));

@@ -13,7 +13,7 @@ export class Orders {
 
   constructor(private readonly source: DataSource) {
     const url = `${process.env.SHOP_URL}/timers`;
-    this.timers = new Timers(new Xcron(), fromTypeOrm(source, "postgresql"), { url, signWith: "shop" });
+    this.timers = new Timers(new Xcron(), fromTypeOrm(source, "postgresql"), { url });
     this.timers.handler<string>("release", (tx, { body: id }) =>
       tx.update(Order, { id, state: "unpaid" }, { state: "released" }));
   }

@@ -4,7 +4,7 @@ import { fromPostgresJs, Timers, Xcron } from "xcron";
 
 const sql = postgres(process.env.DATABASE_URL ?? "");
 const url = `${process.env.SHOP_URL}/timers`;
-export const timers = new Timers(new Xcron(), fromPostgresJs(sql), { url, signWith: "shop" });
+export const timers = new Timers(new Xcron(), fromPostgresJs(sql), { url });
 
 timers.handler<string>("release", (tx, { body: id }) =>
   tx`UPDATE orders SET state = 'released' WHERE id = ${id} AND state = 'unpaid'`);

@@ -8,7 +8,7 @@ import { PrismaClient } from "./generated/client.js";
 
 const prisma = new PrismaClient({ adapter: new PrismaPg({ connectionString: process.env.DATABASE_URL }) });
 const url = `${process.env.SHOP_URL}/timers`;
-export const timers = new Timers(new Xcron(), fromPrisma(prisma, "postgresql"), { url, signWith: "shop" });
+export const timers = new Timers(new Xcron(), fromPrisma(prisma, "postgresql"), { url });
 
 timers.handler<string>("release", (tx, { body: id }) =>
   tx.order.updateMany({ where: { id, state: "unpaid" }, data: { state: "released" } }));

@@ -41,9 +41,14 @@ public final class Definition {
         return new Definition(Json.object()).with("/schedule/" + kind, value);
     }
 
-    /** Sets the callback's URL, and the name of the secret that signs the callback. */
+    /** Sets the callback's URL. */
+    public Definition to(String url) {
+        return with("/callback/url", url);
+    }
+
+    /** Sets the callback's URL, and the name of the secret that signs it. An empty name stands for the URL's secret. */
     public Definition to(String url, String signWith) {
-        return with("/callback/url", url).with("/callback/sign_with", signWith);
+        return "".equals(signWith) ? to(url) : to(url).with("/callback/sign_with", signWith);
     }
 
     public Definition body(Object body) {
@@ -75,8 +80,13 @@ public final class Definition {
         return with("/overdue_after", delay);
     }
 
+    /** Makes each run a long job. With a {@link Receiver}, xcron notices a dead process after a minute. */
+    public Definition longJob(Duration timeout) {
+        return with("/callback/completion/timeout", timeout);
+    }
+
     public Definition longJob(Duration timeout, Duration heartbeat) {
-        return with("/callback/completion/timeout", timeout).with("/callback/completion/heartbeat", heartbeat);
+        return longJob(timeout).with("/callback/completion/heartbeat", heartbeat);
     }
 
     /** Sets any field of the API by its JSON Pointer, such as "/callback/timeout". */

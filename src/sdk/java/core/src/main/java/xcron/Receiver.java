@@ -51,7 +51,7 @@ public final class Receiver {
     private boolean isClosing;
 
     /**
-     * Creates a receiver. {@code secret} verifies callbacks, and is the output of {@code xcron secret NAME}. Long jobs
+     * Creates a receiver. {@code secret} verifies callbacks, and is the output of {@code xcron secret URL}. Long jobs
      * send their heartbeats and results to the nodes that {@code client} uses.
      */
     public Receiver(String secret, Xcron client, RunStore store, int batchConcurrency) {

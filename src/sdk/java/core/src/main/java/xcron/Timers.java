@@ -68,6 +68,11 @@ public final class Timers implements Handler, AutoCloseable {
      * Creates the timers. {@code url} supplies the URL at which your application serves this object as a handler, and
      * to which xcron sends the timers' callbacks.
      */
+    public Timers(Xcron client, Database database, Supplier<String> url, Options options) {
+        this(client, database, url, "", options);
+    }
+
+    /** Creates timers whose callbacks are signed with the secret named {@code signWith}, in place of the URL's. */
     public Timers(Xcron client, Database database, Supplier<String> url, String signWith, Options options) {
         this(database, options, new TimerTasks(client.withLimits(Duration.ofSeconds(5), 1), url, signWith),
                 new TimerTasks(client.withLimits(options.timeout, 0), url, signWith));

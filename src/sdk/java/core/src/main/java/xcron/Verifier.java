@@ -21,7 +21,7 @@ final class Verifier {
     Verifier(String secrets) {
         for (String secret : Objects.toString(secrets, "").strip().split("[\\s,]+")) {
             if (!secret.matches("whsec_[A-Za-z0-9+/]{4,}={0,2}")) {
-                throw new IllegalArgumentException("a secret is 'whsec_' and base64, as `xcron secret NAME` prints it");
+                throw new IllegalArgumentException("a secret is 'whsec_' and base64, as `xcron secret URL` prints it");
             }
             keys.add(new SecretKeySpec(Base64.getDecoder().decode(secret.substring("whsec_".length())), "HmacSHA256"));
         }

@@ -4,6 +4,8 @@ import com.fasterxml.jackson.databind.JsonNode;
 import com.fasterxml.jackson.databind.ObjectMapper;
 import java.io.IOException;
 import java.io.UncheckedIOException;
+import java.net.URLEncoder;
+import java.nio.charset.StandardCharsets;
 import java.time.Duration;
 import java.time.Instant;
 import java.util.List;
@@ -68,9 +70,10 @@ public final class TestNode implements BeforeAllCallback, AfterAllCallback, Afte
         return client;
     }
 
-    /** The signing secret for tasks with this {@code sign_with}. */
+    /** The signing secret for a URL, or for a name in {@code sign_with}. */
     public String secret(String name) {
-        return client.request("GET", "/v1/secrets/" + name, null).at("/secrets/0").asText();
+        String segment = URLEncoder.encode(name, StandardCharsets.UTF_8);
+        return client.request("GET", "/v1/secrets/" + segment, null).at("/secrets/0").asText();
     }
 
     /** Points a Spring Boot test at this node: call it with {@code registry::add} in a dynamic property source. */

@@ -46,8 +46,9 @@ final class XcronEndpoint
             return;
         }
 
+        String subject = properties.signWith().isEmpty() ? "URL" : properties.signWith();
         XcronProperties.require(properties.secret().strip().startsWith("whsec_"),
-                "xcron.secret to the output of `xcron secret " + properties.signWith() + "`");
+                "xcron.secret to the output of `xcron secret " + subject + "`");
         handlers.addTimersWithoutHandlers();
         boolean needsStore = !handlers.routes.values().stream().allMatch(Handler::deduplicates);
         RunStore store = needsStore ? beans.getBean(RunStore.class) : new MemoryStore();
@@ -76,7 +77,10 @@ final class XcronEndpoint
         if (schedules == null && !handlers.tasks.isEmpty() && hasServer()) {
             Map<String, Definition> tasks = new HashMap<>();
             handlers.tasks.forEach((id, task) -> tasks.put(id, task.get()));
-            String owner = "spring:" + environment.getProperty("spring.application.name", properties.signWith());
+            // Applications that shared an owner would delete each other's tasks.
+            String name = environment.getProperty("spring.application.name", properties.signWith());
+            XcronProperties.require(!name.isEmpty(), "spring.application.name, which marks this application's tasks");
+            String owner = "spring:" + name;
             schedules = new Schedules(beans.getBean(Xcron.class), owner.replaceAll("[^\\w.:-]", "-"), tasks);
         }
     }

@@ -21,8 +21,8 @@ import xcron.Timers;
  *     the application keeps running and logs an error every minute, and its timers wait in the database.
  * @param namespace Namespace of the application's tasks.
  * @param url URL at which xcron reaches the application: its load balancer, with any context path.
- * @param signWith Name of the secret that signs the application's callbacks.
- * @param secret Value of the signing secret, which "xcron secret NAME" prints.
+ * @param signWith Name of a secret that signs the application's callbacks, in place of the secret of its URL.
+ * @param secret Value of the signing secret, which "xcron secret URL" prints.
  * @param store Where finished runs are remembered, to recognise duplicates. Memory covers only one process, and is
  *     used if there is no DataSource.
  * @param createTables Whether to create missing tables at startup. That is safe in several instances at once.
@@ -81,7 +81,6 @@ record XcronProperties(
      */
     Supplier<String> urlOf(String route, Environment environment) {
         require(url.matches("https?://.+"), "xcron.url to the URL at which xcron reaches this application");
-        require(!signWith.isEmpty(), "xcron.sign-with to a name for this application's signing secret");
         return () -> environment.resolveRequiredPlaceholders(url).replaceAll("/+$", "") + PATH + route;
     }
 
