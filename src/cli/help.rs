@@ -37,7 +37,7 @@ const CREATE_OPTIONS: [(&str, &str); 11] = [
     ("timezone", "Such as Europe/Berlin"),
     ("to", "Callback URL"),
     ("body", "JSON body of the callback"),
-    ("retry", "persistent (for 3 days), patient, quick or none"),
+    ("grace", "Skip a run that would start this late"),
 ];
 const CREATE_EXAMPLES: &str = "\
 Examples:

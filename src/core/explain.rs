@@ -4,6 +4,7 @@
 
 mod notes;
 mod periods;
+mod retry;
 
 pub use notes::{notes, unlimited_flow, without_effect};
 pub use periods::opening_dues;
@@ -365,21 +366,8 @@ fn live(live: &LiveFire, state: &TaskState, language: Language) -> String {
         Phase::Queued { .. } => language.t("{} is waiting for its first attempt.").with(fire),
         Phase::Claimed { .. } => language.t("{} is in progress (at most once).").with(fire),
         Phase::Running { .. } => job(fire, state.jobs.get(live.fire), language),
-        Phase::Retrying { at_ms, reason, .. } => {
-            let next = if state.is_held(live) {
-                language.t("It will be retried when the task is resumed.")
-            } else if let Some(parked) = state.tracking.parked.iter().find(|run| run.fire == live.fire) {
-                let text = if parked.resumes_promptly(state) {
-                    language
-                        .t("It will be retried within a minute once its receiver works again, and at {} at the latest.")
-                } else {
-                    language
-                        .t("It will be retried at {} at the latest, or sooner if other requests to its path succeed.")
-                };
-                text.with(rfc3339_ms(at_ms))
-            } else {
-                language.t("It will be retried at {}.").with(rfc3339_ms(at_ms))
-            };
+        Phase::Retrying { reason, .. } => {
+            let next = retry::next_attempt(state, live, language);
             let told = language.t("{} has had {}; the last ended with {}. {}").with(fire);
             let told = told.with(attempts(live.attempts, language)).with(reason.with_cause());
             with_advice(told.with(next), reason, language)

@@ -34,9 +34,8 @@ pub mod testing;
 pub mod tracking;
 
 pub use alerted::{AlertMarks, Alerted, DurationCondition, RuleId};
-pub use api::Api;
 pub use callback::{BodyForm, Callback, OnResult, SEALED, Success};
-pub use definition::{Bounds, CalendarUse, Definition, Exclusion, Schedule};
+pub use definition::{Api, Bounds, CalendarUse, Definition, Exclusion, Schedule};
 pub use detail::{AttemptDetail, AttemptKey, Captured, StoredReport};
 pub use extract::{Extract, ResultCall};
 pub(crate) use fire::StartedBy;

@@ -17,7 +17,7 @@ const STYLE: &str = concat!(
     include_str!("assets/components.css"),
     include_str!("assets/pages.css"),
 );
-const FILES: [(&str, &str, &str); 17] = [
+const FILES: [(&str, &str, &str); 16] = [
     ("style.css", "text/css; charset=utf-8", STYLE),
     ("icon.svg", "image/svg+xml", include_str!("assets/icon.svg")),
     ("page.js", SCRIPT, include_str!("assets/page.js")),
@@ -29,7 +29,6 @@ const FILES: [(&str, &str, &str); 17] = [
     ("dev.js", SCRIPT, include_str!("assets/dev.js")),
     ("dialogs.js", SCRIPT, include_str!("assets/dialogs.js")),
     ("grids.js", SCRIPT, include_str!("assets/grids.js")),
-    ("fixed-delay.js", SCRIPT, include_str!("assets/fixed-delay.js")),
     ("output.js", SCRIPT, include_str!("assets/output.js")),
     ("reading.js", SCRIPT, include_str!("assets/reading.js")),
     ("retry.js", SCRIPT, include_str!("assets/retry.js")),

@@ -89,19 +89,13 @@ fn prefill_schedule_from_link(visit: &Visit, form: &mut Form, schedule_kind: &st
     form.set_if_empty(schedule_kind, linked_schedule);
 }
 
-/// Fills in the default time zone and retry policy of a new task. `schedule_kind` is the type of its schedule, and also
+/// Fills in the default time zone of a new task. `schedule_kind` is the type of its schedule, and also
 /// the name of the field that holds the schedule.
 fn prefill_defaults(visit: &Visit, form: &mut Form, schedule_kind: &str) {
     // If a link has supplied the schedule, the browser's time zone must not change what that schedule means.
     let has_schedule = !form.get(schedule_kind).is_empty();
     if !has_schedule {
         form.set_if_empty("timezone", visit.times.browser_name());
-    }
-
-    // Persistent retries can go on for days. They would stall a task with a fixed delay, whose next run waits for the
-    // previous one.
-    if schedule_kind != "fixed_delay" && visit.server.supports_persistent_retry() {
-        form.set_if_empty("retry", "persistent");
     }
 }
 

@@ -14,7 +14,7 @@ use xcron_types::text::{JSON_BLANKS, escaped_except};
 use xcron_types::v1::{Retry, RetryPreset, SuccessIf};
 
 /// The fields for which `xcron task create` has a flag.
-const FLAGS: [(&str, &str); 32] = [
+const FLAGS: [(&str, &str); 33] = [
     ("name", "name"),
     ("flow", "flow"),
     ("overdue_after", "overdue-after"),
@@ -47,6 +47,7 @@ const FLAGS: [(&str, &str); 32] = [
     ("callback.completion.heartbeat", "job-heartbeat"),
     ("callback.batch.max", "batch"),
     ("misfire.policy", "misfire"),
+    ("misfire.grace", "grace"),
 ];
 
 /// A JSON object with bounded nesting.

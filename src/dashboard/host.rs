@@ -29,11 +29,6 @@ pub trait Host: Send + Sync + 'static {
     /// The node's time, in milliseconds since the Unix epoch.
     fn now_ms(&self) -> u64;
 
-    /// Whether every node of the cluster accepts the retry policy `persistent`, so that forms can suggest it.
-    fn supports_persistent_retry(&self) -> bool {
-        false
-    }
-
     /// Whether the API has refused to preview a stored schedule only because that schedule has no further runs.
     fn is_end_of_schedule(&self, problem: &Problem) -> bool {
         problem.code == Code::BadSchedule

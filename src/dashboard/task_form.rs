@@ -318,7 +318,7 @@ fn retry_fields(visit: &Visit) -> Vec<Field> {
         .unset_option(visit.t("Default"))
         .option(
             "persistent",
-            visit.t("Persistent: for 3 days, until the receiver works again"),
+            visit.t("Persistent: for 3 days, with any number of attempts"),
         )
         .option("none", visit.t("No retries"))
         .option("quick", visit.t("Quick: 3 attempts within seconds"))

@@ -1,4 +1,4 @@
-//! The persistent retry policy, as its receiver sees it. The test clock starts at midnight on 1 January 2027.
+//! Persistent retries, as their receiver sees them. The test clock starts at midnight on 1 January 2027.
 
 use std::collections::BTreeSet;
 
@@ -8,6 +8,7 @@ use xcron_types::json::merge::merge;
 use self::shop::Shop;
 use crate::failures::Setup;
 
+mod defaults;
 mod guides;
 mod shop;
 

@@ -21,7 +21,7 @@ use xcron_types::v1::{
 
 #[derive(Debug, clap::Args)]
 pub(super) struct DefinitionFlags {
-    /// Retry policy: `persistent` (for three days), `patient` (for a day), `quick` (for seconds) or `none`
+    /// Retry policy: `persistent` (any number of attempts), `patient` (for a day), `quick` (for seconds) or `none` [default: for three days]
     #[arg(long, value_name = "PRESET")]
     retry: Option<RetryPreset>,
     /// Report a run as overdue if it is unfinished this long after its due time [default: 15m, unless it is making progress]
@@ -42,6 +42,9 @@ pub(super) struct DefinitionFlags {
     /// Which runs to make up after downtime: `latest`, `skip` (none) or `all`
     #[arg(long, value_name = "POLICY", value_parser = policy::<MisfirePolicy>)]
     misfire: Option<MisfirePolicy>,
+    /// For work that is better not done than late: skip a run that would start this late, and retry only for ten minutes
+    #[arg(long, value_name = "DURATION", allow_hyphen_values = true)]
+    grace: Option<Duration>,
     /// How long to keep the outcomes of runs, such as 30d
     #[arg(long, value_name = "DURATION")]
     history: Option<Duration>,
@@ -195,6 +198,7 @@ impl DefinitionFlags {
 
         let mut misfire = MisfirePatch::default();
         misfire.policy = Patch::or_keep(self.misfire);
+        misfire.grace = Patch::or_keep(self.grace);
 
         let mut history = HistoryPatch::default();
         history.max_age = Patch::or_keep(self.history);

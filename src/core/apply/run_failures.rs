@@ -3,7 +3,7 @@
 use crate::apply::{Batch, View};
 use crate::history::ApplyRule;
 use crate::op::{AttemptResult, Op, Reply, Settle};
-use crate::task::run_failures::FailureKind;
+use crate::task::run_failures::FailureClass;
 use xcron_types::id::TaskKey;
 
 impl<V: View> Batch<'_, V> {
@@ -30,7 +30,7 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = self.state_mut(key) else { return };
 
         let fire = attempt.of.fire;
-        let kind = FailureKind::of(attempt.reason, attempt.is_sent, attempt.took_ms.unwrap_or(0));
+        let kind = FailureClass::of(attempt.reason, attempt.is_sent, attempt.took_ms.unwrap_or(0));
         let failures = state.failures_with(fire, attempt.attempt, kind, attempt.at_ms);
 
         state.run_failures.retain(|earlier| earlier.fire != fire);

@@ -108,7 +108,7 @@ fn a_definition_survives_its_form() {
     ]));
     let mut spread = once(NOW, "http://h/");
     spread.bounds.jitter_ms = 1;
-    for definition in [
+    for mut definition in [
         full(),
         list,
         spread,
@@ -120,6 +120,7 @@ fn a_definition_survives_its_form() {
         once(NOW, "http://h/"),
         cron("@daily", "http://h/"),
     ] {
+        definition.set_api(crate::task::Api::V1);
         let text = json(&definition);
         assert_eq!(whole(text.as_bytes(), "default", NOW), Ok(definition.clone()), "{text}");
         let (mut patched, has_schedule) = patched(&definition, "{}", NOW).expect("valid");

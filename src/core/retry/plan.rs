@@ -5,7 +5,7 @@
 
 use crate::op::AttemptResult;
 use crate::retry::{RetryPolicy, TargetAnswer, Tried};
-use crate::task::run_failures::{FailureKind, RunFailures};
+use crate::task::run_failures::{FailureClass, RunFailures};
 use crate::task::{Api, Definition, FireKey, MisfirePolicy, Overlap, Success, TaskState, Trigger};
 use xcron_types::limits::{LIVE_FIRES_MAX, RESULTS_MAX};
 
@@ -212,7 +212,7 @@ impl RetryPlan {
     /// recover until then.
     fn persist(&self, state: &TaskState, ended: &Attempted<'_>, random: u64) -> RetryDecision {
         let now_ms = ended.at_ms;
-        let kind = FailureKind::of(ended.answer.reason(), ended.is_sent, ended.took_ms);
+        let kind = FailureClass::of(ended.answer.reason(), ended.is_sent, ended.took_ms);
         let failures = state.failures_with(ended.fire, ended.attempt, kind, now_ms);
 
         // A default run that starts late, for example after a pause, still gets all of its time.
@@ -237,7 +237,7 @@ impl RetryPlan {
         let backoff = Pace::free(now_ms.saturating_add(delay_ms));
 
         let pace = match kind {
-            FailureKind::Unhandled => Some(backoff),
+            FailureClass::Unhandled => Some(backoff),
             _ if would_crowd_out_new_runs(state, ended.fire) => None,
             _ => self.pace_after_handler(backoff, &failures, ended, random),
         };
@@ -303,7 +303,7 @@ impl RetryPlan {
     }
 
     /// The time of a scheduled run's last attempt, if that is set by the next run, which it must not stop or delay.
-    fn give_way_ms(&self, state: &TaskState, ended: &Attempted<'_>, kind: FailureKind) -> Option<u64> {
+    fn give_way_ms(&self, state: &TaskState, ended: &Attempted<'_>, kind: FailureClass) -> Option<u64> {
         let last_attempt_ms = next_start_ms(state, ended)?.saturating_sub(ended.elapsed_ms + SECOND_MS);
 
         let keeps_each = match self.next_run {
@@ -315,7 +315,7 @@ impl RetryPlan {
 
         // In an outage, giving up would only leave a failure behind. But a 502 may be caused by this run's own request.
         let may_next_fare_better = state.extract.is_template && ended.is_sent && !keeps_each;
-        if kind == FailureKind::Unhandled && !may_next_fare_better {
+        if kind == FailureClass::Unhandled && !may_next_fare_better {
             return None;
         }
         Some(last_attempt_ms.max(state.start_ms(ended.fire) + RETRIED_MS_MIN))

@@ -4,13 +4,7 @@
 //! A stored task names its API only if its other fields suggest the wrong one. A recurring task that the original API
 //! could have created is presumed to come from it, and any other task from `/v1`.
 
-use crate::task::{BodyForm, Bounds, Definition, Misfire, Overlap, Schedule};
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Api {
-    Original,
-    V1,
-}
+use crate::task::{Api, BodyForm, Bounds, Definition, Misfire, Overlap, Schedule};
 
 impl Definition {
     pub fn api(&self) -> Api {

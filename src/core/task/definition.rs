@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use crate::features::periods::rule::PeriodRule;
 use crate::retry::RetryPolicy;
-use crate::task::api::Api;
 use crate::task::callback::{BodyForm, Callback};
 use crate::task::history::HistoryLimit;
 use crate::task::outset::InitialState;
@@ -96,6 +95,13 @@ impl Definition {
         };
         meaning(self) == meaning(other)
     }
+}
+
+/// The API through which a task was created. `task/api.rs` says why that matters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Api {
+    Original,
+    V1,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,7 +9,6 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 use crate::reason::Reason;
 use crate::target::Target;
 use crate::task::fire::{FireKey, LiveFire, Phase};
-use crate::task::state::TaskState;
 use xcron_types::id::TaskKey;
 
 /// Identifies the parked runs that probably fail and recover together: those with one flow, one host and similar paths.
@@ -73,12 +72,6 @@ impl ParkedRun {
     /// The run's place among the parked runs of its route.
     pub fn position(&self) -> u128 {
         position_of(self.key, self.fire)
-    }
-
-    /// Whether the run may be sent within a minute of its last attempt, even if nothing else shows that its receiver works.
-    pub(crate) fn resumes_promptly(&self, state: &TaskState) -> bool {
-        let last = state.attempts.iter().rfind(|attempt| attempt.fire == self.fire);
-        last.is_none_or(|attempt| self.probe_from_ms <= attempt.at_ms + 60_000)
     }
 
     /// Whether `live` is this run, and still waits for the attempt for which it was parked.

@@ -2,6 +2,8 @@
 
 use crate::reason::Reason;
 use crate::task::fire::{FireKey, LiveFire, Phase};
+use crate::task::parked::ParkedRun;
+use crate::task::run_failures::{FailureClass, RunFailures};
 use crate::task::state::TaskState;
 use xcron_types::limits::TOUCH_BEFORE_MS;
 
@@ -21,6 +23,46 @@ impl TaskState {
         } else {
             now_ms
         }
+    }
+
+    /// The record of the run `fire`, including its attempt number `attempt`, which has failed at `at_ms`.
+    pub(crate) fn failures_with(&self, fire: FireKey, attempt: u16, kind: FailureClass, at_ms: u64) -> RunFailures {
+        let stored = self.run_failures.iter().find(|failures| failures.fire == fire);
+        let mut failures = match stored {
+            Some(stored) if attempt > 1 => *stored,
+            _ => self.unrecorded_failures(fire, attempt, at_ms),
+        };
+
+        if kind == FailureClass::Unhandled {
+            failures.unhandled = failures.unhandled.saturating_add(1);
+        } else {
+            failures.first_handled_ms.get_or_insert(at_ms);
+        }
+
+        if kind == FailureClass::Futile {
+            failures.futile_since_ms.get_or_insert(at_ms);
+        } else {
+            failures.futile_since_ms = None;
+        }
+        failures
+    }
+
+    /// Assumes the worst of the attempts before number `attempt`, which have left no record.
+    fn unrecorded_failures(&self, fire: FireKey, attempt: u16, at_ms: u64) -> RunFailures {
+        let earlier_ms = (attempt > 1).then(|| self.aging_since_ms(fire, true, at_ms));
+        RunFailures {
+            fire,
+            first_ms: earlier_ms.unwrap_or(at_ms),
+            unhandled: 0,
+            first_handled_ms: earlier_ms,
+            futile_since_ms: earlier_ms,
+        }
+    }
+
+    /// Whether the run may be sent within a minute of its last attempt, even if nothing else shows that its receiver works.
+    pub(crate) fn resumes_promptly(&self, run: &ParkedRun) -> bool {
+        let last = self.attempts.iter().rfind(|attempt| attempt.fire == run.fire);
+        last.is_none_or(|attempt| run.probe_from_ms <= attempt.at_ms + 60_000)
     }
 
     /// Whether a receiver may be working on this run, or may get it before an operation is committed.

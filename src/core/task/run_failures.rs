@@ -1,21 +1,20 @@
 //! What the failed attempts of an unfinished run say about its handler. The leader paces the run's retries by it
 //! (`retry/plan.rs`).
 //!
-//! Replicas compute these records from the log, so both their encoding and [`FailureKind::of`] are frozen. Times are in
+//! Replicas compute these records from the log, so both their encoding and [`FailureClass::of`] are frozen. Times are in
 //! milliseconds since the Unix epoch.
 
 use serde::{Deserialize, Serialize};
 
 use crate::reason::{NoAnswer, Reason};
 use crate::task::fire::FireKey;
-use crate::task::state::TaskState;
 
 /// A gateway that takes longer than this to say that it is unavailable may have waited for the handler. Finding out that
 /// a machine is gone takes a gateway about three seconds.
 const PROMPT_MS_MAX: u64 = 5_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum FailureKind {
+pub enum FailureClass {
     /// The handler did not run: nothing was sent, or the receiver promptly said that it is unavailable.
     Unhandled,
     /// The handler may have run, and has failed in a way that a repair of the receiver usually ends, such as a 500.
@@ -24,7 +23,7 @@ pub enum FailureKind {
     Futile,
 }
 
-impl FailureKind {
+impl FailureClass {
     pub fn of(reason: Reason, is_sent: bool, took_ms: u64) -> Self {
         match reason {
             _ if !is_sent => Self::Unhandled,
@@ -50,42 +49,6 @@ pub struct RunFailures {
     pub(crate) unhandled: u16,
     /// When the first attempt ended that may have reached the handler.
     pub(crate) first_handled_ms: Option<u64>,
-    /// Since when every attempt has been [`FailureKind::Futile`].
+    /// Since when every attempt has been [`FailureClass::Futile`].
     pub(crate) futile_since_ms: Option<u64>,
-}
-
-impl TaskState {
-    /// The record of the run `fire`, including its attempt number `attempt`, which has failed at `at_ms`.
-    pub(crate) fn failures_with(&self, fire: FireKey, attempt: u16, kind: FailureKind, at_ms: u64) -> RunFailures {
-        let stored = self.run_failures.iter().find(|failures| failures.fire == fire);
-        let mut failures = match stored {
-            Some(stored) if attempt > 1 => *stored,
-            _ => self.unrecorded_failures(fire, attempt, at_ms),
-        };
-
-        if kind == FailureKind::Unhandled {
-            failures.unhandled = failures.unhandled.saturating_add(1);
-        } else {
-            failures.first_handled_ms.get_or_insert(at_ms);
-        }
-
-        if kind == FailureKind::Futile {
-            failures.futile_since_ms.get_or_insert(at_ms);
-        } else {
-            failures.futile_since_ms = None;
-        }
-        failures
-    }
-
-    /// Assumes the worst of the attempts before number `attempt`, which have left no record.
-    fn unrecorded_failures(&self, fire: FireKey, attempt: u16, at_ms: u64) -> RunFailures {
-        let earlier_ms = (attempt > 1).then(|| self.aging_since_ms(fire, true, at_ms));
-        RunFailures {
-            fire,
-            first_ms: earlier_ms.unwrap_or(at_ms),
-            unhandled: 0,
-            first_handled_ms: earlier_ms,
-            futile_since_ms: earlier_ms,
-        }
-    }
 }

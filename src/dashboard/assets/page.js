@@ -35,7 +35,6 @@ setInterval(showTimes, 1000);
 const has = (id) => document.getElementById(id);
 if ("waits" in document.body.dataset) waitForNode();
 if (has("preview")) import("./preview.js");
-if (has("preview")) import("./fixed-delay.js");
 if (has("failures") || has("selection") || has("year")) import("./grids.js");
 if (has("edit") || has("year")) import("./unsaved.js");
 if (has("retry-progress")) import("./retry.js");

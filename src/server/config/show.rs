@@ -31,7 +31,13 @@ pub fn show(loaded: &Loaded) -> String {
         } else {
             format!("computed; {from}: {given}")
         };
-        writeln!(text, "{name} = {value} # {from}").expect("a String takes any text");
+        // Stated in a file, even the default of a `retry` setting would replace the default retries.
+        let comment = if of == "retry" && !effective.retry.is_stated {
+            "# "
+        } else {
+            ""
+        };
+        writeln!(text, "{comment}{name} = {value} # {from}").expect("a String takes any text");
     }
     text
 }

@@ -262,6 +262,12 @@ fn the_retry_table_becomes_the_policy() {
 }
 
 #[test]
+fn a_retry_setting_keeps_its_effect_even_at_its_default_value() {
+    let loaded = load_file("retry.attempts_max = 6", &[]).expect("valid");
+    assert_eq!(loaded.config.retry.stated_policy(), Some(RetryPolicy::default()));
+}
+
+#[test]
 fn what_show_prints_can_be_read_back() {
     let arguments = [
         "--data",
@@ -382,7 +388,9 @@ fn every_size_and_duration_takes_a_unit_as_a_flag_and_in_the_file() {
         {
             let value = format!("{value}{unit}");
             let loaded = load_file(&format!("{key} = '{value}'"), &[&load::flag(key), &value]);
-            assert_eq!(loaded.expect(key).config, Config::default());
+            let mut expected = Config::default();
+            expected.retry.is_stated = key.starts_with("retry.");
+            assert_eq!(loaded.expect(key).config, expected);
         }
     }
 }

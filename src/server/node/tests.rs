@@ -310,7 +310,7 @@ async fn a_hanging_target_does_not_delay_another() {
 #[tokio::test(flavor = "multi_thread")]
 async fn failures_are_retried_with_the_same_fire_id_except_after_410() {
     let fixture = Fixture::new();
-    let policy = RetryPolicy::default();
+    let policy = RetryPolicy::PERSISTENT;
     let (node, router) = fixture.start().await;
     create(&router, "second", fixture.task("second", 0, "second")).await;
     create(&router, "gone", fixture.task("gone", 0, "gone")).await;

@@ -70,8 +70,9 @@ object! {
         overlap: Option<Overlap> => Overlap,
         /// The HTTP request that each run sends.
         callback: Callback => CallbackPatch,
-        /// How a failed run is retried: `persistent` (for three days, resuming as soon as the receiver works again), `none`, `quick`
-        /// (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings.
+        /// How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick` (3 attempts
+        /// within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three days, with at most 25
+        /// attempts that reach the handler.
         #[schemars(transform = flatten_union)]
         retry: Option<RetryRule> => RetryRule<RetryPatch>,
         /// `at_least_once` (default) sends a callback again if its result is unknown. `at_most_once` never sends it again once a byte
@@ -291,7 +292,8 @@ object! {
     pub struct Misfire {
         /// Which missed runs of a recurring task still start: `latest` (default), `skip` for none, or `all`.
         policy: Option<MisfirePolicy> => MisfirePolicy,
-        /// Skip a run that would start more than this after its due time, up to `365d`. Default: no limit.
+        /// Skip a run that would start more than this after its due time, up to `365d`. Runs are then retried only for ten
+        /// minutes by default. Default: no limit.
         grace: Option<Duration> => Duration,
     }
 

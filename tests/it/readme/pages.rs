@@ -109,7 +109,7 @@ async fn monitoring() {
     let node = node_on_1_march();
     let mut example = Example::new("doc/operate/monitoring.md", node.url()).await;
     example.prepare(&format!(
-        "xcron task create --id invoice --cron @daily --to {RECEIVER}/fail"
+        "xcron task create --id invoice --cron @daily --retry none --to {RECEIVER}/fail"
     ));
     example.prepare("xcron clock advance --by 1d");
     example.replace("late_p99=5ms", "late_p99=...ms");
@@ -146,7 +146,7 @@ async fn periods() {
     example.keep_section("# Periods\n");
     example.save_yaml();
     example.prepare("xcron apply -f xcron.yaml --yes");
-    example.prepare("xcron clock advance --by 3d");
+    example.prepare("xcron clock advance --by 5d");
     example.check().await;
 }
 
@@ -165,7 +165,7 @@ async fn responses() {
     let node = node_on_1_march();
     let mut example = Example::new("doc/reference/delivery.md", node.url()).await;
     example.prepare(&format!(
-        "xcron task create --id clearing --cron '0 1 * * *' --period day --to {RECEIVER}/clear"
+        "xcron task create --id clearing --cron '0 1 * * *' --period day --retry quick --to {RECEIVER}/clear"
     ));
     example.prepare("xcron clock advance --by 3d");
     example.replace("\"took_ms\":6", "\"took_ms\":...");

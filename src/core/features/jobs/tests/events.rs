@@ -154,7 +154,7 @@ fn a_timeout_loses_against_a_heartbeat_or_a_new_leader_that_comes_first() {
 #[test]
 fn a_report_before_the_202_advances_the_schedule_once() {
     for status in [RUNNING, SUCCEEDED] {
-        let mut leader = recurring(Overlap::Allow);
+        let mut leader = recurring(Overlap::QueueOne);
         leader.now_ms = 3 * DUE;
         let sent = leader.send();
         assert_eq!(leader.report(sent, status), GO_ON);
