@@ -9,6 +9,7 @@ use xcron_types::signature::SigningSecret;
 
 use crate::harness::client::one_shot;
 use crate::harness::command::ends;
+use crate::harness::node::Place;
 use crate::harness::sink::{Arrival, Sink};
 use crate::test_clock::{START_SECS, client_of, start};
 
@@ -32,6 +33,10 @@ impl Setup {
 
     fn run(&self, line: &str) -> String {
         ends(&format!("{line} --api {}", self.node.url()), 0, "")
+    }
+
+    fn create(&self, id: &str, url: &str) {
+        self.run(&format!("task create --id {id} --after 30m --to {url}"));
     }
 
     fn move_old_to_new(&self, path: &str) {
@@ -111,4 +116,98 @@ async fn a_named_secret_signs_alone_and_cannot_be_that_of_a_target() {
     setup.move_old_to_new("/ok");
     setup.advance().await;
     assert_eq!(setup.signers(&setup.new.of("named")[0]), ["shop"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_move_the_old_secret_verifies_moved_and_new_tasks_and_no_others() {
+    let setup = Setup::start().await;
+    setup.create("moved", &setup.old.url("/ok/run"));
+    setup.move_old_to_new("/ok/v2");
+    setup.create("later", &setup.new.url("/ok/v2/run"));
+    setup.create("unrelated", &setup.other.url("/ok/run"));
+    setup.create("left", &setup.old.url("/ok/run"));
+    setup.advance().await;
+
+    assert_eq!(setup.signers(&setup.new.of("moved")[0]), ["old", "new"]);
+    assert_eq!(setup.signers(&setup.new.of("later")[0]), ["old", "new"]);
+    assert_eq!(setup.signers(&setup.other.of("unrelated")[0]), ["other"]);
+    assert_eq!(setup.signers(&setup.old.of("left")[0]), ["old"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_move_that_finds_no_task_still_covers_the_new_target_in_its_namespace_only() {
+    let setup = Setup::start().await;
+    setup.create("early", &setup.new.url("/ok/run"));
+    setup.move_old_to_new("/ok");
+    setup.run(&format!(
+        "task move {} {} --yes --namespace team",
+        setup.other.url(""),
+        setup.new.url("")
+    ));
+    setup.advance().await;
+    assert_eq!(setup.signers(&setup.new.of("early")[0]), ["old", "new"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_edit_keeps_the_old_signature_only_if_it_keeps_the_path() {
+    let setup = Setup::start().await;
+    for (id, path) in [("moved", "/ok/run"), ("redirected", "/ok/debug")] {
+        setup.create(id, &setup.old.url("/ok/run"));
+        setup.run(&format!("task update {id} --to {}", setup.new.url(path)));
+        setup.run(&format!("task update {id} --name renamed"));
+    }
+    setup.advance().await;
+
+    assert_eq!(setup.signers(&setup.new.of("moved")[0]), ["old", "new"]);
+    assert_eq!(setup.signers(&setup.new.of("redirected")[0]), ["new"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_task_that_apply_has_moved_keeps_the_old_signature_and_is_not_changed_again() {
+    let (setup, place) = (Setup::start().await, Place::new());
+    let file = place.path("xcron.yaml");
+    let tasks = "tasks: [{id: a, schedule: {every: 40m}, callback: {url: '${SHOP}/ok/run'}}]";
+    std::fs::write(&file, tasks).expect("room");
+    for shop in [&setup.old, &setup.new, &setup.new] {
+        setup
+            .node
+            .apply(&file, &[("SHOP", &shop.url(""))])
+            .expect("it is valid");
+    }
+    setup.advance().await;
+
+    assert_eq!(
+        setup.node.client().tasks().get("a").await.expect("it exists").revision,
+        2
+    );
+    assert_eq!(setup.signers(&setup.new.of("a")[0]), ["old", "new"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_keeps_the_signatures_of_former_origins() {
+    let (mut setup, place) = (Setup::start().await, Place::new());
+    setup.move_old_to_new("/ok");
+    setup.create("left", &setup.old.url("/ok/run"));
+    for id in ["edited", "paused"] {
+        setup.run(&format!(
+            "task create --id {id} --every 40m --to {}",
+            setup.other.url("/ok/run")
+        ));
+        setup.run(&format!("task update {id} --to {}", setup.new.url("/ok/run")));
+    }
+    setup.run("task pause paused");
+    let file = place.path("tasks.ndjson");
+    std::fs::write(&file, setup.run("export --all")).expect("room");
+
+    setup.node = start();
+    for _ in 0..2 {
+        setup.run(&format!("import {}", file.display()));
+    }
+    setup.run("task resume paused");
+    setup.advance().await;
+
+    for id in ["edited", "paused"] {
+        assert_eq!(setup.signers(&setup.new.of(id)[0]), ["old", "new", "other"]);
+    }
+    assert_eq!(setup.signers(&setup.old.of("left")[0]), ["old"]);
 }

@@ -10,10 +10,12 @@ use std::convert::Infallible;
 use crate::apply::View;
 use crate::form::read;
 use crate::form::schedule::{ScheduleError, find_first_due};
+use crate::history::is_upgraded;
 use crate::intent::budget::find_first_due_of_new;
 use crate::intent::{Arming, Condition, Intent, Rejection, Request, Written};
 use crate::op::calendar::SeenCalendar;
 use crate::op::{Create, Delete, LifecycleOp, Op, Passed, Stamp};
+use crate::signing::moved_from_after_edit;
 use crate::spent::skip_spent_due_times;
 use crate::stored;
 use crate::target::target_in;
@@ -270,8 +272,35 @@ impl<V: View> Decider<'_, V> {
         Decision::Propose(Op::Lifecycle(LifecycleOp::DeleteAgain { key, deletion }), written)
     }
 
+    /// Gives the `definition` that replaces `old` the origins from which its callback has moved.
+    fn with_former_origins<'d>(
+        &self,
+        mut definition: Cow<'d, Definition>,
+        old: &Definition,
+    ) -> Result<Cow<'d, Definition>, Undecided<V::Error>> {
+        let moved_from = moved_from_after_edit(&old.callback, &definition.callback);
+
+        // An import states the origins itself, when it replaces its stand-in.
+        let is_imported = old.callback.moved_from().is_empty() && !definition.callback.moved_from().is_empty();
+        if !is_imported && moved_from != definition.callback.moved_from() {
+            definition.to_mut().callback.set_moved_from(moved_from);
+        }
+        self.readable_by_all(definition)
+    }
+
+    /// Leaves out the callback's former origins while a replica may be unable to read them.
+    fn readable_by_all<'d>(
+        &self,
+        mut definition: Cow<'d, Definition>,
+    ) -> Result<Cow<'d, Definition>, Undecided<V::Error>> {
+        if !definition.callback.moved_from().is_empty() && !is_upgraded(self.view).map_err(Undecided::View)? {
+            definition.to_mut().callback.set_moved_from(Vec::new());
+        }
+        Ok(definition)
+    }
+
     fn create(&self, definition: &Definition, stamp: Option<Stamp>) -> Decided<V> {
-        let definition = definition_to_store(definition, None)?;
+        let definition = self.readable_by_all(definition_to_store(definition, None)?)?;
         let created_ms = self.created_ms()?;
         let due_ms = self.first_due(&definition, created_ms)?;
         let id = &self.request.id;

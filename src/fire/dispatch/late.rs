@@ -15,7 +15,7 @@ use xcron_types::health::HealthFinding;
 
 #[derive(Default)]
 pub(super) struct LateRuns {
-    /// Has the alert rules.
+    /// Has the alert rules, and the moves on which signatures depend.
     directory: OnceLock<KnownDirectory>,
     work: Mutex<LateWork>,
     targets: Mutex<WatchedTargets>,
@@ -25,6 +25,11 @@ impl Dispatcher {
     /// From now on, late runs are noted for the alert rules in this directory.
     pub fn note_late_runs_for(&self, directory: KnownDirectory) {
         self.0.late_runs.directory.get_or_init(|| directory);
+    }
+
+    /// The directory as this node knows it.
+    pub(super) fn known_directory(&self) -> Option<std::sync::Arc<xcron_core::directory::Directory>> {
+        self.0.late_runs.directory.get()?.borrow().clone()
     }
 
     /// The health report's findings about the runs that have recently finished late on this node.
@@ -62,9 +67,12 @@ impl Dispatcher {
             return;
         };
 
-        let LateRuns { directory, work, .. } = &self.0.late_runs;
-        if let Some(directory) = directory.get().and_then(|known| known.borrow().clone()) {
-            work.lock().add(&run, delay_ms, &task.url, &task.labels, &directory);
+        if let Some(directory) = self.known_directory() {
+            self.0
+                .late_runs
+                .work
+                .lock()
+                .add(&run, delay_ms, &task.url, &task.labels, &directory);
         }
     }
 }

@@ -46,8 +46,7 @@ pub(super) struct LoadedTask {
     pub(super) is_batch_offered: bool,
     pub(super) retry: RetryPlan,
     pub(super) at_most_once: bool,
-    /// The name of the secret that signs the requests.
-    pub(super) sign_with: Option<Arc<str>>,
+    pub(super) sign_with: Signer,
     /// Where outcomes are told.
     pub(super) on_result: Option<Arc<str>>,
     /// The task as it is stored. Kept only if it has placeholders or `period`.
@@ -108,7 +107,7 @@ impl LoadedTask {
             generation: fire.generation,
             now_ms,
             timeout_ms: self.timeout_ms,
-            sign_with: self.sign_with.clone().map_or(Signer::Target, Signer::Named),
+            sign_with: self.sign_with.clone(),
             needs_own_connection: self.at_most_once || attempt.attempt > 1,
         }
     }

@@ -12,8 +12,10 @@ use xcron_core::features::periods::due::{is_far_behind, open_due};
 use xcron_core::features::periods::ledger::RestoredLedgers;
 use xcron_core::op::Op;
 use xcron_core::retry::RetryPlan;
+use xcron_core::signing::Signer;
 use xcron_core::task::{Callback, Delivery, JobTerms, LiveFire, MisfirePolicy, Task, TaskState, Trigger};
 use xcron_outbound::deliver::{LocalLimit, Reading};
+use xcron_types::id::TaskId;
 
 /// The dispatcher's next action for a task.
 pub(super) enum Step {
@@ -98,6 +100,7 @@ impl Dispatcher {
         // The rules say which responses count as success, and what to keep of them.
         let response_rules = Reading::of(&callback, defaults.capture);
         let content_type = content_type_header(&callback);
+        let sign_with = self.signer(run, &stored.id, &callback);
         let batch_max = if run.is_result_notification() {
             // A notification to the task's `on_result` URL is never batched.
             None
@@ -125,11 +128,23 @@ impl Dispatcher {
             success: callback.success,
             retry,
             at_most_once: definition.delivery == Delivery::AtMostOnce,
-            sign_with: callback.sign_with.map(Into::into),
+            sign_with,
             on_result: callback.on_result.map(|on_result| on_result.url.into()),
             stored_task,
             state,
         })
+    }
+
+    /// The signer for the requests of `run`, which go to `on_result` if it is a notification.
+    fn signer(&self, run: Queued, id: &TaskId, callback: &Callback) -> Signer {
+        let url = match &callback.on_result {
+            Some(on_result) if run.is_result_notification() => &on_result.url,
+            _ => &callback.url,
+        };
+        match self.known_directory() {
+            Some(directory) => directory.signer(id.namespace(), callback, url),
+            None => Signer::of(callback, url, &[]),
+        }
     }
 
     /// Adds the periods (days, weeks or months to process) that have come due to the task's ledger, its record of which

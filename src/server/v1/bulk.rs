@@ -190,7 +190,9 @@ async fn bulk(
             trail::DRY_RUN,
         ),
         Some(token) => (
-            start(&api, context, order, matching, &token, &mut audited).map(Either::Right),
+            start(&api, context, &caller, order, matching, &token, &mut audited)
+                .await
+                .map(Either::Right),
             trail::BEGUN,
         ),
     };
@@ -322,9 +324,10 @@ impl Output for StartedOperation {
 }
 
 /// Starts the operation, and names it in `audited`.
-fn start(
+async fn start(
     api: &Arc<ApiState>,
     context: Context,
+    caller: &Caller,
     order: Order,
     matching: Matching,
     token: &str,
@@ -332,6 +335,10 @@ fn start(
 ) -> Result<StartedOperation, ApiError> {
     let now_ms = api.clock.wall_ms();
     let counted_ms = order.check(token, api.cluster.id(), now_ms)?;
+    if let Action::Update(updater) = &order.action {
+        updater.record_move(api, caller, context.timeout).await?;
+    }
+
     let id = new_id(api.entropy.as_ref());
     let path = location("operations", &id.to_string(), order.namespace.as_str());
     let operation = api

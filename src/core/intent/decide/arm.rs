@@ -207,7 +207,8 @@ impl<V: View> Decider<'_, V> {
         let old = self.read_task(state)?;
 
         // Masked secrets (`***`) keep their old values.
-        let definition = &replacement_to_store(definition, &old.definition)?;
+        let definition = replacement_to_store(definition, &old.definition)?;
+        let definition = &self.with_former_origins(definition, &old.definition)?;
         let plan = self.plan_restart(&old, definition, options, state)?;
 
         let only_due_time_changes = plan.effect == RestartEffect::MoveNextRun && old.definition.is_same(definition);

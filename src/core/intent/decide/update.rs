@@ -34,7 +34,8 @@ use xcron_types::limits::FAILED_MS_MAX;
 impl<V: View> Decider<'_, V> {
     pub(super) fn put(&self, definition: &Definition, condition: Condition, state: &TaskState) -> Decided<V> {
         let task = self.read_task(state)?;
-        let definition = &replacement_to_store(definition, &task.definition)?;
+        let definition = replacement_to_store(definition, &task.definition)?;
+        let definition = &self.with_former_origins(definition, &task.definition)?;
         // Without a revision, the client asks for a result, not for a change: if the task is the same already, nothing is done. A
         // periodic task that has ended before its schedule was over starts again. A one-shot that has fired at this instant does not fire
         // again.
@@ -69,7 +70,8 @@ impl<V: View> Decider<'_, V> {
         let task = self.read_task(state)?;
         let patched = read::patched(&task.definition, patch, self.at.now_ms);
         let (patched, has_schedule) = patched.map_err(Rejection::Invalid)?;
-        let patched = &definition_to_store(&patched, Some(&task.definition))?;
+        let patched = definition_to_store(&patched, Some(&task.definition))?;
+        let patched = &self.with_former_origins(patched, &task.definition)?;
         let is_same = patched.is_same(&task.definition) && patched.api() == task.definition.api();
         let is_repeated = matches!(condition, Condition::Revision(old) if old.checked_add(1) == Some(state.revision));
         if !(is_same && is_repeated) {

@@ -4,14 +4,15 @@
 //! runs, a concurrent edit is not lost, and a deleted task does not return.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 
 use crate::ApiState;
 use crate::auth::access::Caller;
 use crate::http::ApiError;
-use crate::v1::directory::known;
-use xcron_core::directory::Directory;
+use crate::v1::directory::{edit_for, known};
+use xcron_core::directory::{Directory, Edit};
 use xcron_core::features::alerts::channel::Channel;
 use xcron_core::features::overdue::item::command;
 use xcron_core::flow::flow_key;
@@ -20,6 +21,7 @@ use xcron_core::form::side_effects;
 use xcron_core::intent::{Arming, Condition, Intent};
 use xcron_core::reason::Reason;
 use xcron_core::retry::RetryPlan;
+use xcron_core::signing::Move;
 use xcron_core::target::target_of;
 use xcron_core::task::{Definition, Life, Phase, TaskView};
 use xcron_types::id::{FireId, Namespace};
@@ -42,6 +44,8 @@ pub(super) struct Updater {
     edit: BulkEdit,
     /// Whether the filter names an owner, whose tasks are then changed too.
     includes_owned: bool,
+    /// The edit by which the old origin's secret also signs the requests to the new one.
+    move_record: Option<Edit>,
     notes_on_settings: Vec<String>,
     /// The advice for runs that do not resume by themselves.
     retry_advice: String,
@@ -84,9 +88,19 @@ impl Updater {
 
         let mut notes_on_settings = Vec::new();
         let mut retry_advice = String::new();
+        let mut move_record = None;
         if let Some(url_move) = &edit.url_move {
             filter.target.get_or_insert_with(|| url_move.from.origin.clone());
             notes_on_settings = unmoved_settings(&*known(api)?, namespace, url_move);
+
+            let (from, to) = (url_move.from.origin.clone(), url_move.to.origin.clone());
+            if from != to && api.directory.is_upgraded() {
+                move_record = Some(Edit::RecordMove(namespace.to_string(), Move { from, to }));
+            } else if from != to {
+                notes_on_settings.push(format!(
+                    "The cluster's upgrade is not complete, so only the secret of {to} will sign tasks without `sign_with`."
+                ));
+            }
 
             let retry = command(
                 namespace.as_str(),
@@ -113,10 +127,24 @@ impl Updater {
             json: serde_json::to_string(update).expect("plain structs always encode"),
             edit,
             includes_owned: filter.owner.is_some(),
+            move_record,
             notes_on_settings,
             retry_advice,
             remarks: Mutex::default(),
         })
+    }
+
+    /// Stores a move in the directory. Call this before any task is changed.
+    pub(super) async fn record_move(
+        &self,
+        api: &ApiState,
+        caller: &Caller,
+        timeout: Option<Duration>,
+    ) -> Result<(), ApiError> {
+        let Some(edit) = self.move_record.clone() else {
+            return Ok(());
+        };
+        edit_for(api, caller.namespace.as_ref(), timeout, edit, "the move was rejected").await
     }
 
     /// Describes the update for the audit log. The patch is left out, because it may have secrets.
