@@ -106,7 +106,7 @@ def test_the_asyncio_example(shop):
 
 
 def test_the_long_job_example(xcron_node, shop):
-    callback = {"url": shop["SHOP"] + "/reindex", "sign_with": "shop", "capture": "always"}
+    callback = {"url": shop["SHOP"] + "/reindex", "capture": "always"}
     callback |= {"body": {"shards": ["a", "b"]}, "completion": {"timeout": "1h"}}
     shop["client"].put_task("reindex", schedule={"after": "1m"}, callback=callback)
     xcron_node.advance("2m", wait="60s")

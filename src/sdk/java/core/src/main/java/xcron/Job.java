@@ -244,7 +244,8 @@ final class Job {
         }
         // Mark this POST as a read, so that the sender throws the actual error instead of wrapping it in
         // UnknownOutcome, as it does for a write that may have been applied.
-        JsonNode response = sender.with(timeout, 0).send("POST", to, body, Sender.Effect.READ, DECLARED_HEARTBEAT).json();
+        JsonNode response = sender.with(timeout, 0)
+                .send("POST", to, body, Sender.Effect.READ, DECLARED_HEARTBEAT).json();
         // Check the body, so that a 200 from a server other than xcron is not mistaken for permission to run the job.
         if (!response.path("cancel").isBoolean()) {
             throw new XcronException("not the response to a report", null);
