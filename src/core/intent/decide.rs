@@ -119,7 +119,8 @@ pub fn decide_with<V: View>(
 /// The decision for a create whose id nobody has used, as nearly all are. So the task is not read. If it exists after all, apply does
 /// nothing, and the leader decides again with [`decide_with`]. `None`: this one must be read first.
 pub fn decide_unread(request: &Request, at: Moment) -> Option<Decision> {
-    let is_create = matches!(request.intent, Intent::Create(_));
+    // Only the group's store knows whether former origins may be written.
+    let is_create = matches!(&request.intent, Intent::Create(new) if new.callback.moved_from().is_empty());
     let decided = is_create.then(|| decide_with(request, &Unused, at, Sends::unknown(0)))?;
     decided.ok()
 }
@@ -162,12 +163,6 @@ fn replacement_to_store<'d>(definition: &'d Definition, old: &Definition) -> Res
         definition.to_mut().keep_api_of(old);
     }
     Ok(definition)
-}
-
-/// The definition to store for a new task. Rejects masked secrets (`***`), because there is no old definition to take
-/// their values from.
-fn validated_new_definition(definition: &Definition) -> Result<Definition, Rejection> {
-    Ok(definition_to_store(definition, None)?.into_owned())
 }
 
 /// The input of one decision.
@@ -286,6 +281,14 @@ impl<V: View> Decider<'_, V> {
             definition.to_mut().callback.set_moved_from(moved_from);
         }
         self.readable_by_all(definition)
+    }
+
+    /// The definition to store for a new task. Rejects masked secrets (`***`), because there is no old definition to take
+    /// their values from.
+    fn validated_new_definition(&self, definition: &Definition) -> Result<Definition, Undecided<V::Error>> {
+        Ok(self
+            .readable_by_all(definition_to_store(definition, None)?)?
+            .into_owned())
     }
 
     /// Leaves out the callback's former origins while a replica may be unable to read them.

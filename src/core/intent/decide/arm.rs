@@ -4,7 +4,6 @@
 use crate::apply::View;
 use crate::intent::decide::{
     Decided, Decider, Decision, check_precondition, created_response, replacement_to_store, success_response,
-    validated_new_definition,
 };
 use crate::intent::{Arming, Condition, Rejection};
 use crate::op::{Create, ExpectedState, LifecycleOp, Op, Rearm, Start};
@@ -118,7 +117,7 @@ impl<V: View> Decider<'_, V> {
     ) -> Decided<V> {
         let task = Task {
             id: self.request.id.clone(),
-            definition: validated_new_definition(definition)?,
+            definition: self.validated_new_definition(definition)?,
             created_ms: self.created_ms()?,
             revision: deleted.map_or(1, |revision| revision.saturating_add(1)),
         };
