@@ -20,6 +20,7 @@ use crate::directory::Directory;
 use crate::flow::RateLimitSlots;
 use crate::op::{Op, Reply};
 use crate::stored::decode_state;
+use crate::task::failure_ranges::FailurePage;
 use crate::task::{Life, TaskState};
 use xcron_types::id::TaskKey;
 
@@ -27,6 +28,7 @@ pub(crate) mod archive;
 mod auxiliary;
 mod batch;
 mod changes;
+mod failure_ranges;
 pub(crate) mod failures;
 pub(crate) mod fire;
 mod ledger;
@@ -113,7 +115,7 @@ impl<V: View> Batch<'_, V> {
                 self.put_row(key, &turns.with(*turn)).map(|()| Reply::Done)
             }
             Op::Reschedule(moved) => self.reschedule(moved),
-            Op::Expire { key, at_ms } => self.expire(*key, *at_ms),
+            Op::Expire { key, at_ms } => self.expire_unless_failed(*key, *at_ms),
             Op::Trim { key, first } => self.trim(*key, *first),
             Op::Migrated { key, task, state } => self.migrated(*key, task.as_deref(), state.as_deref()),
             Op::Pause(pause) => self.pause(pause),
@@ -225,6 +227,7 @@ impl<V: View> Batch<'_, V> {
             details,
             ledger,
             retired_ledger,
+            failure_ranges,
             ..
         }) = loaded.state.take_if(is_over)
         else {
@@ -236,6 +239,9 @@ impl<V: View> Batch<'_, V> {
         (loaded.definition, loaded.first_new_outcome) = (TaskChange::Drop, 0);
         if let Some(ledger) = ledger.or(retired_ledger) {
             self.drop_ledger(key, &ledger)?;
+        }
+        for number in 0..failure_ranges.page_count() {
+            self.remove_row(FailurePage::row(key, number))?;
         }
         for attempt in details {
             self.remove_row(attempt.row(key))?;

@@ -79,11 +79,13 @@ pub enum AuxKind {
     LedgersKept,
     /// The number of a namespace's open failures whose tasks have expired.
     ExpiredFailures,
+    /// Open failures of a task for which its state has no room.
+    FailurePage,
 }
 
 impl AuxKind {
     /// Every kind, in the order of the ordinals.
-    pub const ALL: [Self; 22] = [
+    pub const ALL: [Self; 23] = [
         Self::Recording,
         Self::AttemptDetail,
         Self::Run,
@@ -106,6 +108,7 @@ impl AuxKind {
         Self::Freeze,
         Self::LedgersKept,
         Self::ExpiredFailures,
+        Self::FailurePage,
     ];
 }
 

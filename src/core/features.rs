@@ -5,6 +5,7 @@ pub mod alerts;
 pub mod calendars;
 pub(crate) mod fixed_delay;
 pub mod jobs;
+pub mod lost;
 pub mod overdue;
 pub mod periods;
 pub mod recovery;

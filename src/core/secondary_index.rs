@@ -163,7 +163,7 @@ pub fn facets_of(state: &TaskState) -> impl Iterator<Item = Facet> {
 }
 
 fn facets_of_listed_task(state: &TaskState, namespace: &str) -> Vec<Facet> {
-    let has_failures = !state.failed.is_empty();
+    let has_failures = state.has_failures();
     let is_pending = state.life == Life::Pending;
 
     let mut facets = Vec::with_capacity(8);
@@ -206,7 +206,7 @@ fn facets_of_listed_task(state: &TaskState, namespace: &str) -> Vec<Facet> {
         facets.push(calendar.users());
         facets.push(calendar.users_as_of(state.calendar_ms));
     }
-    facets.extend(state.listed_failures().map(|outcome| Facet::FailedAt(outcome.at_ms)));
+    facets.extend(state.failure_times_ms().map(Facet::FailedAt));
     facets
 }
 

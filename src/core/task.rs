@@ -8,6 +8,7 @@ mod callback;
 mod definition;
 mod detail;
 mod extract;
+pub mod failure_ranges;
 mod failures;
 mod fire;
 mod fixing;

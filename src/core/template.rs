@@ -156,6 +156,10 @@ fn for_each_placeholder(callback: &Callback, mut visit: impl FnMut(&str)) {
     });
 }
 
+pub(crate) fn uses_due(callback: &Callback) -> bool {
+    uses(callback, |placeholder| placeholder.name == Name::Due)
+}
+
 pub fn uses_last_success(callback: &Callback) -> bool {
     uses(callback, |placeholder| placeholder.name == Name::LastSuccess)
 }

@@ -384,6 +384,7 @@ fn cause_text(visit: &Visit, finding: &HealthFinding) -> String {
         "redriving" => visit.t("The retry has not succeeded yet").into(),
         "queued" => visit.t("Waiting behind other runs").into(),
         "running" => visit.t("Running").into(),
+        "calendar_ended" => visit.t("Calendar ended").into(),
         "flow_paused" => visit.t("Flow paused").into(),
         "held" | "frozen" => visit.t("All runs are on hold").into(),
         "not_started" => visit.t("The due time passed without a run").into(),
@@ -452,6 +453,6 @@ fn describe_expiring_calendar(visit: &Visit, finding: &HealthFinding, name: &str
         return finding.message.clone();
     };
 
-    let text = visit.t("Calendar {} has no holidays after {}: only its weekend counts then.");
+    let text = visit.t("Calendar {} has no holidays after {}. Add the later ones.");
     text.with(name).with(visit.times.date(last_day)).into()
 }

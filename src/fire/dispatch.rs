@@ -76,6 +76,7 @@ mod enqueue;
 mod jobs;
 mod late;
 mod loaded_task;
+mod lost;
 mod outcomes;
 mod pacing;
 mod persistent;
@@ -164,6 +165,8 @@ pub struct DispatchParts {
     pub retention_ms: u64,
     /// How long a finished task with failed fires is kept, in milliseconds.
     pub failed_retention_ms: u64,
+    /// Whether `failed_retention_ms` also ends the failures that would otherwise wait for a person.
+    pub expires_open_failures: bool,
     pub clock: Arc<dyn Clock>,
     pub trusted_clock: TrustedClock,
     /// Random numbers for the jitter of retries.
@@ -231,6 +234,10 @@ struct Inner {
 }
 
 impl Dispatcher {
+    pub(crate) fn expires_open_failures(&self) -> bool {
+        self.0.parts.expires_open_failures
+    }
+
     pub fn new(parts: DispatchParts) -> Self {
         Self::counting_busy(parts, Counter::default())
     }

@@ -14,6 +14,8 @@ use crate::windows::Windows;
 use xcron_cluster::raft::{Group, Leadership};
 use xcron_cluster::router::LeaderHints;
 use xcron_core::features::jobs::JobWatch;
+use xcron_core::history::is_upgraded;
+use xcron_core::op::tracking::TrackingOp;
 use xcron_core::op::{EncodedOps, Op};
 use xcron_runtime::blocking::Blocking;
 use xcron_runtime::clock::Clock;
@@ -304,9 +306,18 @@ impl GroupFiring {
 
     /// Proposes the removal of these records together, and returns whether the removal was applied.
     async fn propose_expiries(&self, keys: Vec<TaskKey>, at_ms: u64) -> bool {
+        // Until the group is upgraded, `Op::Expire` removes a task with open failures too.
+        let includes_failures =
+            self.dispatcher.expires_open_failures() && is_upgraded(self.group.store().as_ref()).unwrap_or(false);
+
         let mut ops = EncodedOps::default();
         for key in keys {
-            let overflow = ops.push(&Op::Expire { key, at_ms });
+            let op = if includes_failures {
+                Op::Tracking(Box::new(TrackingOp::ExpireWithFailures { key, at_ms }))
+            } else {
+                Op::Expire { key, at_ms }
+            };
+            let overflow = ops.push(&op);
             assert!(overflow.is_none(), "`EXPIRING_MAX` removals fit into one log entry");
         }
         self.group.propose_all_waiting(ops).await.is_ok()

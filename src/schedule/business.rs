@@ -5,6 +5,7 @@
 //! has at most one due time, however the calendar changes.
 
 mod change;
+mod end;
 
 use std::collections::BTreeSet;
 use std::iter::successors;

@@ -239,6 +239,17 @@ pub struct Calendar {
     pub days: BusinessDays,
     /// The replaced versions that still matter, oldest first.
     pub(super) earlier: Vec<Earlier>,
+    /// Set only in a group's copy, which stores it in a section of its own.
+    #[serde(skip)]
+    pub late_extension: Option<LateExtension>,
+}
+
+/// The latest extension of a calendar that had ended, so that runs may have been waiting for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LateExtension {
+    /// The calendar's `valid_until` before the extension.
+    pub old_end: Day,
+    pub at_ms: u64,
 }
 
 /// A calendar version that was replaced at `until_ms`.
@@ -264,6 +275,7 @@ impl Calendar {
             since_ms,
             days,
             earlier: Vec::new(),
+            late_extension: None,
         }
     }
 
@@ -301,7 +313,32 @@ impl Calendar {
             since_ms,
             days,
             earlier,
+            late_extension: self.late_extension,
         }
+    }
+
+    /// Like [`Self::changed`], but if the calendar has ended and `days` extends it, the added days count as if they had
+    /// always been known. No run was sent for them.
+    #[must_use]
+    pub fn changed_or_extended(&self, version: u64, at_ms: u64, days: BusinessDays) -> Self {
+        let mut changed = self.changed(version, at_ms, days);
+        let Some(old_end) = self.days.valid_until else {
+            return changed;
+        };
+        // East of Greenwich, the next day begins while it is still `old_end` in UTC.
+        let may_have_ended = old_end <= Day::at(changed.since_ms);
+        if !may_have_ended || changed.days.valid_until.is_some_and(|new_end| new_end <= old_end) {
+            return changed;
+        }
+
+        for earlier in &mut changed.earlier {
+            earlier.overwrite_after(old_end, &changed.days);
+        }
+        changed.late_extension = Some(LateExtension {
+            old_end,
+            at_ms: changed.since_ms,
+        });
+        changed
     }
 
     /// Copies the business days around `edit_ms`, the time at which an edit replaces them with `new`. With the copy,
@@ -386,6 +423,19 @@ impl Calendar {
 }
 
 impl Earlier {
+    /// Gives the days after `last_kept` the values that they have in `days`.
+    fn overwrite_after(&mut self, last_kept: Day, days: &BusinessDays) {
+        let first_day = Day::at(self.until_ms).0 - KEPT_DAYS;
+        for (byte, first_in_byte) in self.days.iter_mut().zip((first_day..).step_by(8)) {
+            for bit in 0..8 {
+                let day = Day(first_in_byte + bit);
+                if day > last_kept {
+                    *byte = *byte & !(1 << bit) | u8::from(days.has(day)) << bit;
+                }
+            }
+        }
+    }
+
     fn is_recent(&self, now_ms: u64) -> bool {
         Day::at(now_ms).0 <= self.last_day.max(Day::at(self.until_ms).0 + RECENT_DAYS)
     }

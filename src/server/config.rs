@@ -31,7 +31,7 @@ use xcron_outbound::target_rules::{ProxyUrl, TargetRules, Targets};
 use xcron_runtime::networks::Networks;
 use xcron_runtime::open_files::Shares;
 use xcron_types::id::GroupCount;
-use xcron_types::limits::{CLOCK_HOLD_SECS_DEFAULT, FAILED_MS_MAX, GROUPS_DEFAULT, REPLICAS_DEFAULT};
+use xcron_types::limits::{CLOCK_HOLD_SECS_DEFAULT, GROUPS_DEFAULT, REPLICAS_DEFAULT};
 use xcron_types::task::Capture;
 
 pub use check::InvalidSetting;
@@ -160,9 +160,9 @@ settings! {
         /// How long finished tasks remain readable, and the ids of finished and deleted tasks reserved
         #[serde(deserialize_with = "units::secs")]
         retention_secs: u64 = DAY_SECS, "SECS", in 1..=10 * 366 * DAY_SECS;
-        /// How long finished tasks with failed runs are kept for a retry. `retention_secs` applies if it is longer
+        /// How long finished tasks with open failures are kept, or 0 to keep them for a person. `retention_secs` applies if it is longer
         #[serde(deserialize_with = "units::secs")]
-        failed_retention_secs: u64 = FAILED_MS_MAX / 1_000, "SECS", in 1..=10 * 366 * DAY_SECS;
+        failed_retention_secs: u64 = 0, "SECS", in 0..=10 * 366 * DAY_SECS;
     }
     tables {
         fire: Fire,

@@ -18,7 +18,7 @@ pub struct CalendarDefinition {
     /// Dates that are business days, although they are on the weekend.
     #[serde(default)]
     pub workdays: Vec<Date>,
-    /// The last date that `holidays` and `workdays` cover. After this date, only `weekend` decides the business days.
+    /// The last date that `holidays` and `workdays` cover. Later runs wait until the calendar is extended.
     /// xcron warns 30 days in advance.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub valid_until: Option<Date>,

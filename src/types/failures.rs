@@ -24,7 +24,7 @@ pub struct OpenQuery {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(example = true)]
     pub open: Option<bool>,
-    /// Only runs of the task with this id. All of them are returned on one page.
+    /// Only runs of the task with this id. A page then has up to several thousand runs.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(example = &"clearing")]
     pub task: Option<String>,

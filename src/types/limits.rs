@@ -158,8 +158,6 @@ pub const LIVE_FIRES_MAX: usize = 8;
 pub const REPLAYS_MAX: usize = 100;
 /// Most failed fires that one call sends again.
 pub const REDRIVES_MAX: usize = 1_000;
-/// From this number of tasks with failed fires in a group on, further ones are kept no longer than others.
-pub const FAILED_TASKS_MAX: u64 = 100_000;
 /// If a task wants each missed due time fired, and there are more than this number, only the latest is.
 pub const MISFIRES_FIRED_MAX: u64 = 1_000;
 /// Most schedules in one list, and most exclusions of a task.
@@ -286,7 +284,7 @@ pub const WORKER_REPORT_URLS_MAX: usize = 4;
 /// How many runs a worker remembers to recognise repeats, and for how long in milliseconds: as long as they can be retried.
 pub const WORKER_REMEMBERED_MAX: usize = 20_000;
 pub const WORKER_REMEMBERED_MS: u64 = 14 * 24 * 60 * 60 * 1_000;
-/// Most failed fires of a task that can be listed and sent again: the newest.
+/// Most open failures that a task keeps with all details: the newest.
 pub const FAILED_KEPT: usize = 32;
 /// Periods of one task that are waiting, running or failed. Further ones become `missed`, which takes two bits each.
 pub const PERIODS_UNFINISHED_MAX: usize = 1_000;
@@ -299,7 +297,7 @@ pub const LEDGER_KEPT_MS: u64 = 90 * 24 * 60 * 60 * 1_000;
 /// The tasks that one task needs; and all that it needs directly or indirectly.
 pub const PARENTS_MAX: usize = 8;
 pub const ANCESTORS_MAX: usize = 256;
-/// How long a failed fire can be listed and sent again, in milliseconds: two weeks. It ends with the next failed fire of the task.
+/// How long an open failure is kept at least, in milliseconds: two weeks.
 pub const FAILED_MS_MAX: u64 = 14 * 24 * 60 * 60 * 1_000;
 /// If a group has more tasks than this with one target, a list for this target reads all tasks of the group, and a create writes
 /// nothing for it: see doc/design/storage.md#secondary-indexes.

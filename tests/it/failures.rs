@@ -11,6 +11,9 @@ use crate::harness::node::Place;
 use crate::harness::sink::Sink;
 use crate::test_clock::start;
 
+mod calendar_end;
+mod kept;
+
 pub struct Setup {
     pub node: TestNode,
     pub sink: Sink,

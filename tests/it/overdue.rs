@@ -182,7 +182,9 @@ async fn a_forgotten_freeze_is_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_expired_failure_is_counted_until_somebody_resolves_it() {
-    let setup = Setup::watching("/fail/", timer()).await;
+    let mut timer = timer();
+    timer["retention"] = json!("1d");
+    let setup = Setup::watching("/fail/", timer).await;
     setup.advance("20d");
     assert!(setup.get("/v1/tasks/t").await.contains("task_not_found"));
     setup.types("check --strict", 1, "open_failures=1");

@@ -132,7 +132,9 @@ fn facets(spec: Option<&StoredTask>, state: &TaskState) -> BTreeSet<(u8, u64)> {
     );
     let namespace = spec.map_or("default", |spec| spec.id.namespace());
     facets.extend((state.life == Life::Pending).then(|| (PENDING, label("", namespace))));
-    facets.extend(state.failed.first().map(|_| (FAILED, 0)));
+    let ranges = state.failure_ranges.listed();
+    facets.extend(ranges.iter().map(|range| (FAILED_AT, range.listed_ms)));
+    facets.extend((!state.failed.is_empty() || !ranges.is_empty()).then_some((FAILED, 0)));
     facets.extend(state.live.iter().any(LiveFire::is_running).then_some((RUNNING, 0)));
     // Each running or stopping job counts for its flow and for all flows. The last byte tells the jobs of one task apart.
     let flow = u64::from_be_bytes(

@@ -2,6 +2,8 @@
 //!
 //! `timeline.rs` asks the groups.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 
 use crate::router::refusal::Refusal;
@@ -16,6 +18,8 @@ use xcron_types::id::{GroupId, TaskId, TaskKey};
 const SCAN_ROWS: usize = 256;
 /// Most scans of a group for one list. Entries for retries and the end of retention may lie between the due times.
 const SCANS_MAX: usize = 8;
+/// The number of open failures after which a page of one task ends.
+const TASK_PAGE_FAILURES: usize = 5_000;
 
 /// A position in the order of due times, or of failures: instant, then task key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -56,26 +60,57 @@ pub struct FailedFire {
     pub origin: Option<String>,
     /// Its redrive has no outcome yet.
     pub is_redriven: bool,
+    /// If it is in a range of failures, the time under which the index lists that range.
+    pub range_ms: Option<u64>,
+}
+
+impl Failures {
+    /// One page of the open failures of a task, from the time `from_ms` in the index of failures on.
+    pub fn of_task(view: &TaskView, from_ms: u64) -> Self {
+        let mut page = Self::default();
+        if view.state.failure_ranges.is_empty() {
+            page.fires.extend(FailedFire::of(view, None));
+            page.fires.retain(|fire| fire.outcome.at_ms >= from_ms);
+            return page;
+        }
+
+        let times_ms: BTreeSet<u64> = view.state.failure_times_ms().collect();
+        for &at_ms in times_ms.range(from_ms..) {
+            if page.fires.len() >= TASK_PAGE_FAILURES {
+                page.next = Some(DueCursor::at(at_ms));
+                break;
+            }
+            page.fires.extend(FailedFire::of(view, Some(at_ms)));
+        }
+        page
+    }
 }
 
 impl FailedFire {
-    /// The open failures of a task, oldest first.
-    pub fn all_of(view: &TaskView) -> impl Iterator<Item = Self> {
-        Self::of(view, None)
-    }
-
-    /// Like [`Self::all_of`], but with `at_ms` only those that have failed at that instant.
+    /// The open failures of a task. With `at_ms`, only those that the index of failures lists under that instant.
     pub(super) fn of(TaskView { task, state }: &TaskView, at_ms: Option<u64>) -> impl Iterator<Item = Self> {
-        state
-            .all_failures()
-            .filter(move |outcome| at_ms.is_none_or(|at_ms| outcome.at_ms == at_ms))
-            .map(|outcome| Self {
-                is_redriven: state.tracking.redriven.contains(&outcome),
+        let is_wanted = move |listed_ms| at_ms.is_none_or(|at_ms| listed_ms == at_ms);
+        let origin = origin_text(&task.definition.callback.url);
+
+        let ranges = state.failure_ranges.listed().iter();
+        let in_ranges = ranges
+            .filter(move |range| is_wanted(range.listed_ms))
+            .flat_map(|range| range.failures().map(move |outcome| (outcome, Some(range))));
+        let recent = state.all_failures().filter(move |outcome| is_wanted(outcome.at_ms));
+
+        in_ranges
+            .chain(recent.map(|outcome| (outcome, None)))
+            .map(move |(outcome, range)| Self {
+                is_redriven: match range {
+                    Some(range) => range.is_retry_requested,
+                    None => state.tracking.redriven.contains(&outcome),
+                },
+                range_ms: range.map(|range| range.listed_ms),
                 task: task.id.clone(),
                 outcome,
                 labels: state.extract.labels.clone(),
                 target: state.target,
-                origin: origin_text(&task.definition.callback.url),
+                origin: origin.clone(),
             })
     }
 }

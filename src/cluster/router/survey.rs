@@ -240,7 +240,7 @@ impl SurveyedTask {
         }
 
         let may_be_overdue = may_owe(&state, now_ms);
-        let has_unresolved_failures = !state.failed.is_empty();
+        let has_unresolved_failures = state.has_failures();
         let ending_run = gone::ending_run(store, key, &state)?;
         if !may_be_overdue && !has_unresolved_failures && ending_run.is_none() {
             return Ok(None);

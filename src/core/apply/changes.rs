@@ -129,12 +129,26 @@ pub(crate) fn collect_directory(before: &Directory, after: &Directory, changes: 
     digest
 }
 
+/// Whether a task with a calendar has one more run to send. The dispatcher may have deferred the task, because its
+/// schedule waits for an extension of the calendar, and would not notice the run.
+fn has_new_run_beside_calendar(loaded: &LoadedTask) -> bool {
+    let runs_to_send = |state: &TaskState| state.live.iter().filter(|live| !live.is_running()).count();
+    let (Some(before), Some(after)) = (&loaded.stored_state, &loaded.state) else {
+        return false;
+    };
+    let keeps_due_time = after.next_due_ms == before.next_due_ms;
+    after.extract.calendar.is_some() && keeps_due_time && runs_to_send(after) > runs_to_send(before)
+}
+
 /// Adds the changes of one task to `changes`. Takes the digest of all rows and returns the new one.
 pub(crate) fn collect(key: TaskKey, loaded: &mut LoadedTask, changes: &mut Changes, digest: u64) -> u64 {
     match std::mem::take(&mut loaded.definition) {
         TaskChange::Keep => {}
         TaskChange::Put(bytes) => changes.tasks.push((key, Some(bytes))),
         TaskChange::Drop => changes.tasks.push((key, None)),
+    }
+    if has_new_run_beside_calendar(loaded) {
+        loaded.refresh_dispatcher();
     }
     if loaded.refreshes_dispatcher {
         changes.cancelled.push(key);

@@ -36,17 +36,50 @@ impl<V: View> Batch<'_, V> {
 
         // A manual retry that has ended either closes its failure or leaves it open.
         record_manual_retry_results(state, first_new_outcome, operation_ms);
-        if state.open_failures() == 0 {
+        self.keep_lost_runs(key, first_new_outcome)?;
+        if self.state_mut(key).is_none_or(|state| state.open_failures() == 0) {
             return Ok(());
         }
 
-        // The list has a size limit, so new failures may have evicted old ones. Keep a count of those.
-        if state.is_recurring() {
-            summarise_evicted_failures(state, failures_before, first_new_outcome);
-        }
+        self.keep_evicted_failures(key, failures_before, first_new_outcome)?;
 
         // A failure needs no more attention once another run, such as a backfill, has done its work.
-        self.close_failures_done_by_other_runs(key, operation_ms)
+        self.close_failures_done_by_other_runs(key, operation_ms)?;
+        self.maintain_failure_ranges(key, operation_ms)
+    }
+
+    /// Handles the failures that an operation has evicted from the size-limited list `state.failed`. A task that keeps
+    /// every failure moves them into its ranges, and any other recurring task counts them.
+    fn keep_evicted_failures(
+        &mut self,
+        key: TaskKey,
+        failures_before: &[Outcome],
+        first_new_outcome: usize,
+    ) -> Result<(), V::Error> {
+        let Some(state) = self.state_mut(key) else {
+            return Ok(());
+        };
+        let new_outcomes = &state.outcomes[first_new_outcome..];
+        let mut evicted: Vec<Outcome> = evicted_failures(state, failures_before, new_outcomes)
+            .copied()
+            .collect();
+        if evicted.is_empty() {
+            return Ok(());
+        }
+
+        let keeps_every_failure = self.keeps_every_failure(key)?;
+        let Some(state) = self.state_mut(key) else {
+            return Ok(());
+        };
+        if keeps_every_failure {
+            for failure in evicted.extract_if(.., |failure| !failure.is_count()) {
+                state.failure_ranges.push(failure);
+            }
+        }
+        if state.is_recurring() {
+            summarise_evicted_failures(state, &evicted);
+        }
+        Ok(())
     }
 
     /// Records that a failed or cancelled run has succeeded after all: closes its open failure, drops any further
@@ -85,6 +118,7 @@ impl<V: View> Batch<'_, V> {
 
         // This success may have done the work of other failed runs too.
         self.close_failures_done_by_other_runs(key, at_ms)?;
+        self.maintain_failure_ranges(key, at_ms)?;
 
         if let Some(failure) = earlier_outcome.filter(needs_recovery_alert) {
             self.raise_late_success(key, &failure, at_ms, reason)?;
@@ -137,7 +171,8 @@ impl<V: View> Batch<'_, V> {
 /// Finds the latest outcome of `run` in the task's history, or else among its open failures.
 fn latest_outcome_of(state: &TaskState, run: RunRef) -> Option<Outcome> {
     let mut outcomes = state.failed.iter().chain(&state.outcomes);
-    outcomes.rfind(|outcome| outcome.run() == run).copied()
+    let latest = outcomes.rfind(|outcome| outcome.run() == run).copied();
+    latest.or_else(|| state.failure_ranges.get(run))
 }
 
 /// Whether a late success of `run` has been recorded already.
@@ -188,6 +223,11 @@ fn record_manual_retry_results(state: &mut TaskState, first_new_outcome: usize, 
             // The retry was cancelled or skipped. Had it failed, it would have been added to the list when it ended.
             keep_failed(state, outcome);
 
+            // Whoever cancels a retry does not want the waiting ones to take its place.
+            if outcome.verdict == Verdict::Cancelled {
+                state.failure_ranges.cancel_retries();
+            }
+
             // A failure can be retried for `FAILED_MS_MAX`, so keep a finished task at least that long.
             state.expire_ms = state.expire_ms.map(|expire_ms| expire_ms.max(at_ms + FAILED_MS_MAX));
         }
@@ -213,6 +253,15 @@ fn failures_not_being_retried(state: &TaskState) -> Vec<FailedRun> {
                 queued_retry: None,
             });
         }
+    }
+
+    // Of the many failures in ranges, only those that a backfill has repeated can have been done.
+    let backfills = successes(state).filter(|success| success.fire.is_backfill());
+    for failed in backfills.filter_map(|backfill| state.failure_ranges.get_scheduled(backfill.fire.due_ms)) {
+        failures.push(FailedRun {
+            run: failed.run(),
+            queued_retry: None,
+        });
     }
 
     // A run that is being retried has moved from `state.failed` to `state.live`, the list of unfinished runs.
@@ -323,11 +372,8 @@ fn waiting_rerun(state: &TaskState, run: RunRef) -> Option<LiveFire> {
 
 /// Keeps a count of the failures that an operation has evicted from the size-limited list `state.failed`, by adding one
 /// summary entry for them.
-///
-/// `failures_before` is the list before the operation. The operation's own outcomes start at `first_new_outcome`.
-fn summarise_evicted_failures(state: &mut TaskState, failures_before: &[Outcome], first_new_outcome: usize) {
-    let new_outcomes = &state.outcomes[first_new_outcome..];
-    let Some(mut summary) = merge_failures(evicted_failures(state, failures_before, new_outcomes)) else {
+fn summarise_evicted_failures(state: &mut TaskState, evicted: &[Outcome]) {
+    let Some(mut summary) = merge_failures(evicted.iter()) else {
         return;
     };
 

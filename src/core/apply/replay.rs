@@ -1,6 +1,7 @@
 //! The operations of clients on single due times: a backfill fires those of the past once more, a redrive sends a failed fire again,
 //! an amendment corrects the task before that, and a skip leaves the next one out.
 
+use crate::apply::failure_ranges::start_retry;
 use crate::apply::fire::{cancel_results, finish_if_done, skip};
 use crate::apply::write::{is_duplicate_request, queue, remember_request, skip_paused_due_times};
 use crate::apply::{Batch, TaskChange, View};
@@ -34,11 +35,13 @@ impl<V: View> Batch<'_, V> {
         Ok(Reply::Done)
     }
 
-    /// The failed fire can be sent again only once. If it fails once more, it is listed again.
+    /// The failed fire can be sent again only once. If it fails once more, it is listed again. Beyond `REPLAYS_MAX`,
+    /// it waits in the task's ranges of failures.
     pub(crate) fn redrive(&mut self, redrive: &Redrive) -> Result<Reply, V::Error> {
         let is_tracking = self.follows(ApplyRule::TrackRuns)?;
+        let may_wait = self.follows(ApplyRule::KeepWork)?;
         let (loaded, _) = self.load_task(redrive.key)?;
-        let has_room = |state: &&mut TaskState| state.replays() < REPLAYS_MAX;
+        let has_room = |state: &&mut TaskState| may_wait || state.replays() < REPLAYS_MAX;
         let Some(state) = loaded.state_at_revision(redrive.revision).filter(has_room) else {
             return Ok(Reply::Changed);
         };
@@ -46,17 +49,27 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Done);
         }
         let (fire, revision) = (redrive.fire, redrive.fired_revision);
-        let mut failed = state.failed.iter();
-        let Some(place) = failed.position(|failed| failed.fire == fire && failed.revision == revision) else {
+        let mut recent = state.failed.iter();
+        let place = recent.position(|failed| failed.fire == fire && failed.revision == revision);
+        let found = match place {
+            Some(place) => Some(state.failed.remove(place)),
+            None => state.failure_ranges.get_unretried(fire, revision),
+        };
+        let Some(failed) = found else {
             return Ok(Reply::Changed);
         };
-        let failed = state.failed.remove(place);
-        state
-            .tracking
-            .edit(|tracked| tracked.redriven.extend(is_tracking.then_some(failed)));
-        let again = fire.again(failed.id_revision(), state.next_number());
-        queue(state, again, redrive.stamp.at_ms);
+
+        if state.replays() < REPLAYS_MAX {
+            state.failure_ranges.remove(failed.run());
+            state
+                .tracking
+                .edit(|tracked| tracked.redriven.extend(is_tracking.then_some(failed)));
+            start_retry(state, &failed, redrive.stamp.at_ms);
+        } else {
+            state.failure_ranges.request_retry(failed);
+        }
         remember_request(state, redrive.stamp);
+        self.maintain_failure_ranges(redrive.key, redrive.stamp.at_ms)?;
         Ok(Reply::Done)
     }
 

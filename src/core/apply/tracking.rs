@@ -114,6 +114,9 @@ impl<V: View> Batch<'_, V> {
                 stamp,
             } => self.resolve_by_person(key, run, note, stamp),
 
+            TrackingOp::Lose(ref lost) => self.lose(lost),
+            TrackingOp::ExpireWithFailures { key, at_ms } => self.expire(key, at_ms),
+
             // The rest change when a task is due, or how it is indexed.
             TrackingOp::Position {
                 key,
@@ -196,14 +199,13 @@ impl<V: View> Batch<'_, V> {
     }
 
     fn resolve_by_person(&mut self, key: TaskKey, run: RunRef, note: &str, stamp: Stamp) -> Result<Reply, V::Error> {
-        let is_open = |state: &&mut TaskState| {
-            !is_duplicate_request(state, stamp) && state.failed.iter().any(|failed| failed.run() == run)
-        };
+        let is_open = |state: &&mut TaskState| !is_duplicate_request(state, stamp) && state.failure(run).is_some();
         let Some(state) = self.load_state(key)?.filter(is_open) else {
             return Ok(Reply::Changed);
         };
         state.resolve(run, ResolvedBy::Person, stamp.at_ms, note);
         remember_request(state, stamp);
+        self.maintain_failure_ranges(key, stamp.at_ms)?;
         Ok(Reply::Done)
     }
 
@@ -231,6 +233,7 @@ impl<V: View> Batch<'_, V> {
             save_for_undelete(state, op, before);
         }
         state.tracking = Tracking::default();
+        state.failure_ranges.cancel_retries();
 
         // A delete normally moves the task's ledger (its record of finished periods) to `retired_ledger`. A ledger that
         // is not upgraded stays in `ledger`, and must be kept up to date there.
@@ -369,7 +372,7 @@ fn failed_run_of(state: &TaskState, attempt: &Settle) -> Option<RunRef> {
     let revision_in_run_id = state.tracking.id_revision(attempt.of.revision);
     let run = attempt.of.fire.run(revision_in_run_id);
 
-    state.failed.iter().any(|failed| failed.run() == run).then_some(run)
+    state.failure(run).map(|_| run)
 }
 
 /// Drops the failures whose manual retry (redrive) has ended from the list of those being retried.

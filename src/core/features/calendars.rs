@@ -11,6 +11,9 @@
 //! node at a time. Two counters show how many of a calendar's tasks are outdated, so a new leader knows whether work
 //! remains. Before each attempt, the leader checks the task against the copy, and waits for any change that it has
 //! proposed.
+//!
+//! **Beyond `valid_until`, runs wait.** The stored due time is then only a guess, which is never sent. An extension
+//! counts as if it had come in time, and the task continues from the old end as it would after downtime.
 
 pub(crate) mod apply;
 
@@ -25,7 +28,8 @@ use crate::directory::Directory;
 use crate::op::calendar::Move;
 use crate::secondary_index::{Facet, label};
 use crate::spent::skip_spent_due_times;
-use crate::task::{Bounds, Life, Task, TaskState};
+use crate::stored::{RecordError, Sections};
+use crate::task::{Bounds, Life, Outcome, Task, TaskState};
 use xcron_schedule::{Business, BusinessDays, Calendar, Day, Timetable};
 use xcron_types::id::TaskKey;
 use xcron_types::language::Language;
@@ -74,7 +78,20 @@ pub struct CalendarCopy {
 
 impl AuxRow for CalendarCopy {
     const KIND: AuxKind = AuxKind::Calendar;
+    const SECTIONS: &[u8] = &[LATE_EXTENSION];
+
+    fn write_sections(&self, sections: &mut Sections<'_>) {
+        sections.put(LATE_EXTENSION, self.calendar.late_extension);
+    }
+
+    fn read_sections(&mut self, sections: &Sections<'_>) -> Result<(), RecordError> {
+        self.calendar.late_extension = sections.get("calendar", LATE_EXTENSION)?;
+        Ok(())
+    }
 }
+
+/// The section of a [`CalendarCopy`] for [`Calendar::late_extension`].
+const LATE_EXTENSION: u8 = 1;
 
 impl CalendarCopy {
     pub fn new(key: String, calendar: Calendar) -> Self {
@@ -119,6 +136,33 @@ impl Directory {
                 .cloned()
                 .map(Arc::new);
         }
+    }
+}
+
+/// Whether the schedule must wait for an extension of its calendar, because a due time beyond the calendar's end has come
+/// by `now_ms`. A run that a client has moved does not wait.
+pub fn waits_for_calendar(timetable: &Timetable, state: &TaskState, now_ms: u64) -> bool {
+    let Some(end_ms) = timetable.business().and_then(Business::calendar_end_ms) else {
+        return false;
+    };
+    let Some(due_ms) = state.next_due_ms.filter(|due_ms| *due_ms <= now_ms) else {
+        return false;
+    };
+    if due_ms >= end_ms && state.moved_from_ms == 0 {
+        return true;
+    }
+
+    // Of several due times that have passed, the latest would be sent.
+    let after_ms = due_ms.max(state.moved_from_ms).max(end_ms.saturating_sub(1));
+    after_ms < now_ms && timetable.next_between(after_ms, now_ms + 1).is_some()
+}
+
+/// When the calendar was last extended after its end, or 0. The due times that waited for that count as missed.
+pub fn late_extension_ms(timetable: &Timetable) -> u64 {
+    let Some(schedule) = timetable.business() else { return 0 };
+    match schedule.calendar.late_extension {
+        Some(extension) if schedule.end_of_day_ms(extension.old_end) <= Some(extension.at_ms) => extension.at_ms,
+        _ => 0,
     }
 }
 
@@ -174,10 +218,41 @@ fn adjust_to_calendar_change(
         // from Monday to Tuesday. The rescheduled run must then replace Tuesday's run, or the task would run twice.
         let shifted_regular_due_ms = schedule.moved_ms(state.moved_from_ms);
         update.moved_from_ms = shifted_regular_due_ms;
+    } else if let Some(guessed_from_ms) = start_of_guessed_due_times(schedule, state) {
+        let after_ms = change_ms.min(guessed_from_ms.saturating_sub(1));
+        update.next_due_ms = first_unused_due_ms(timetable, state, after_ms.max(schedule.created_ms));
     } else if can_affect_next_run(state, change_ms) {
         let task_created_ms = schedule.created_ms;
         update.next_due_ms = first_unused_due_ms(timetable, state, change_ms.max(task_created_ms));
     }
+}
+
+/// If the task's next due time was guessed before a late extension of its calendar, the time from which to search for
+/// the real one.
+fn start_of_guessed_due_times(schedule: &Business, state: &TaskState) -> Option<u64> {
+    let extension = schedule.calendar.late_extension?;
+    let old_end_ms = schedule.end_of_day_ms(extension.old_end)?;
+    let due_ms = state.next_due_ms?;
+    if state.calendar_ms >= extension.at_ms || due_ms < old_end_ms {
+        return None;
+    }
+
+    // The guess may have passed over a weekend day that is a workday. Go back for it only if that cannot repeat a due
+    // time. A task with `period` needs no due time on that day, because the next one catches up.
+    let reaches_beyond_end = |outcome: &Outcome| {
+        let last_ms = if outcome.count > 1 {
+            outcome.at_ms
+        } else {
+            outcome.fire.due_ms
+        };
+        outcome.run().is_scheduled() && last_ms >= old_end_ms
+    };
+    let has_moved_on = state.latest_due_ms() >= Some(old_end_ms) || state.outcomes.iter().any(reaches_beyond_end);
+    Some(if has_moved_on || state.ledger.is_some() {
+        due_ms
+    } else {
+        old_end_ms
+    })
 }
 
 /// The first due time after `after_ms` that the task has not reached yet, and that a client has neither skipped nor run
@@ -206,11 +281,9 @@ pub fn expiry_warning(name: &str, days: &BusinessDays, now_ms: u64, language: La
     }
 
     let warning = if days_left < 0 {
-        language.t(
-            "Calendar {} was valid until {}: only its weekend counts now. Add the holidays, and a later valid_until.",
-        )
+        language.t("Calendar {} was valid until {}: later runs are waiting. Add the holidays, and a later valid_until.")
     } else {
-        language.t("Calendar {} is valid until {}: after that only its weekend counts. Add the holidays, and a later valid_until.")
+        language.t("Calendar {} is valid until {}: later runs will wait. Add the holidays, and a later valid_until.")
     };
     Some(warning.with(name).with(valid_until).into())
 }

@@ -328,7 +328,7 @@ fn decide_rerun_and_expiry(
     };
 
     // A finished task is kept longer if it has failures.
-    let has_failures = !has_succeeded || !state.failed.is_empty();
+    let has_failures = !has_succeeded || state.has_failures();
 
     Ending {
         attempts,

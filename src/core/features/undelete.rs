@@ -136,8 +136,9 @@ fn is_worth_restoring(definition: &Definition, tombstone: &TaskState, cleared: &
     // because expiry can leave a tombstone too.
     let has_periods = definition.period.is_some() && tombstone.lifecycle.was_deleted(tombstone.revision);
     let may_get_runs_later = tombstone.extract.stays_pending;
+    let has_failures = !cleared.failed.is_empty() || !tombstone.failure_ranges.is_empty();
 
-    !cleared.runs.is_empty() || !cleared.failed.is_empty() || may_get_runs_later || has_periods
+    !cleared.runs.is_empty() || has_failures || may_get_runs_later || has_periods
 }
 
 /// Whether a request to delete just this task has arrived after the one that deleted it.

@@ -301,8 +301,7 @@ pub fn tracked_outcome(ended: &Outcome, task: TaskKey, state: &TaskState) -> api
     let mut shown = outcome(ended, task);
     shown.period = ended.fire.trigger.period().map(PeriodRun::label);
     shown.open = state.is_open_failure(ended);
-    shown.redriving =
-        shown.open && state.ledger.is_none() && state.failed.iter().all(|failed| failed.run() != ended.run());
+    shown.redriving = shown.open && state.ledger.is_none() && state.failure(ended.run()).is_none();
     shown.in_doubt = ended.is_in_doubt() && resolution.is_none_or(|known| known.by != ResolvedBy::LateSuccess);
     shown.stopping = ended.attempts > 0
         && state

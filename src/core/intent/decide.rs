@@ -8,6 +8,7 @@ use std::cell::Cell;
 use std::convert::Infallible;
 
 use crate::apply::View;
+use crate::features::calendars::waits_for_calendar;
 use crate::form::read;
 use crate::form::schedule::{ScheduleError, find_first_due};
 use crate::history::is_upgraded;
@@ -463,10 +464,10 @@ impl<V: View> Decider<'_, V> {
     /// When the task expires if this write finishes it.
     fn finished_expire_ms(&self, task: &Task, state: &TaskState) -> u64 {
         let own_ms = task.definition.retention_ms.unwrap_or(self.at.retention_ms);
-        self.at.now_ms.saturating_add(if state.failed.is_empty() {
-            own_ms
-        } else {
+        self.at.now_ms.saturating_add(if state.has_failures() {
             own_ms.max(FAILED_MS_MAX)
+        } else {
+            own_ms
         })
     }
 
@@ -485,6 +486,10 @@ pub fn passed(timetable: &Timetable, state: &TaskState, now_ms: u64) -> Option<P
         .until_ms
         .map_or(now_ms, |until_ms| now_ms.min(until_ms.saturating_sub(1)));
     let expected_ms = state.firm_next_due_ms().filter(|due_ms| *due_ms <= end_ms)?;
+    // Due times that were already waiting for their calendar keep waiting.
+    if expected_ms <= pause.at_ms && waits_for_calendar(timetable, state, pause.at_ms) {
+        return None;
+    }
     let missed = timetable.missed(expected_ms, end_ms);
     if missed.latest_ms <= pause.at_ms {
         return None;

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::op::job::{JobOp, JobTicket};
 use crate::op::{Stamp, Touch};
+use crate::reason::Reason;
 use crate::task::parked::ParkedRun;
 use crate::task::tracking::ExecutionStatus;
 use crate::task::{AttemptKey, FireKey, RunRef};
@@ -78,6 +79,28 @@ pub enum TrackingOp {
     },
     /// Turns on all rules of [`crate::history`].
     KeepWork,
+    Lose(Box<LostRuns>),
+    /// Like [`crate::op::Op::Expire`], but also removes a task with open failures, because the leader's settings ask
+    /// for that.
+    ExpireWithFailures {
+        key: TaskKey,
+        at_ms: u64,
+    },
+}
+
+/// Due times that are skipped and become open failures ([`crate::features::lost`]).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostRuns {
+    pub(crate) key: TaskKey,
+    /// The operation applies only if the task still has this revision, and the next due time `expected_ms`.
+    pub(crate) revision: u32,
+    pub(crate) expected_ms: u64,
+    /// Whether the run at `expected_ms` is queued instead, because it may be in flight.
+    pub(crate) queues_first: bool,
+    pub(crate) dues_ms: Vec<u64>,
+    pub(crate) reason: Reason,
+    pub(crate) next_due_ms: Option<u64>,
+    pub(crate) at_ms: u64,
 }
 
 /// Describes the worker that sent a job's report. Also sent between nodes.
@@ -171,7 +194,9 @@ impl TrackingOp {
             Self::Postpone { touch, .. } => Some(touch.key),
             // This unblocks the runs that wait for a long job whose worker has stopped reporting.
             Self::Release { key, .. } => Some(*key),
+            Self::Lose(lost) => Some(lost.key),
             Self::Start
+            | Self::ExpireWithFailures { .. }
             | Self::Resolve { .. }
             | Self::Reindex { .. }
             | Self::RaiseGeneration(_)

@@ -61,6 +61,7 @@ sections! {
     CLEARED = 36,
     PARKED = 37,
     RUN_FAILURES = 38,
+    FAILURE_RANGES = 39,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -127,6 +128,7 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(CLEARED, state.lifecycle.saved_for_undelete());
     sections.put(PARKED, unless_default(&state.tracking.parked));
     sections.put(RUN_FAILURES, unless_default(&state.run_failures));
+    sections.put(FAILURE_RANGES, unless_default(&state.failure_ranges));
     let record = StateV1 {
         target: state.target,
         revision: state.revision,
@@ -197,6 +199,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
         },
         results: sections.get(WHAT, RESULTS)?.unwrap_or_default(),
         failed,
+        failure_ranges: sections.get(WHAT, FAILURE_RANGES)?.unwrap_or_default(),
         live: record.live.into_owned(),
         run_failures: sections.get(WHAT, RUN_FAILURES)?.unwrap_or_default(),
         outcomes: record.outcomes.into_owned(),

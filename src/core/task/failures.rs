@@ -1,16 +1,42 @@
 //! The open failures of a task: runs that have failed or that an edit has cancelled, and whose work nothing has done since.
 
+use crate::task::failure_ranges::FailureRange;
 use crate::task::fire::RunRef;
 use crate::task::outcome::Outcome;
-use crate::task::state::TaskState;
+use crate::task::state::{Life, TaskState};
 use crate::task::tracking::Resolution;
-use xcron_types::limits::FAILED_KEPT;
+use xcron_types::id::{FireId, TaskKey};
+use xcron_types::limits::{FAILED_KEPT, FAILED_MS_MAX};
 use xcron_types::task::Verdict;
 use xcron_types::v1::ResolvedBy;
 
 impl TaskState {
-    /// The task's open failures: first those that a user can still retry or mark as resolved, then those whose manual
-    /// retry (redrive) is under way.
+    /// Whether the task has open failures, other than those that are unfinished runs again.
+    pub fn has_failures(&self) -> bool {
+        !self.failed.is_empty() || !self.failure_ranges.is_empty()
+    }
+
+    /// The open failure of `run`, unless it is an unfinished run again.
+    pub(crate) fn failure(&self, run: RunRef) -> Option<Outcome> {
+        let recent = self.failed.iter().find(|failure| failure.run() == run);
+        recent.copied().or_else(|| self.failure_ranges.get(run))
+    }
+
+    /// The open failure with this `webhook-id`, or the one whose manual retry (redrive) is under way.
+    pub fn failure_with_id(&self, task: TaskKey, id: FireId) -> Option<Outcome> {
+        let in_ranges = self.failure_ranges.listed().iter().flat_map(FailureRange::failures);
+        let mut failures = self.all_failures().chain(in_ranges);
+        failures.find(|failure| failure.run().id(task) == id)
+    }
+
+    /// The times under which the index of failures lists the task. They may repeat.
+    pub fn failure_times_ms(&self) -> impl Iterator<Item = u64> {
+        let of_ranges = self.failure_ranges.listed().iter().map(|range| range.listed_ms);
+        of_ranges.chain(self.listed_failures().map(|failure| failure.at_ms))
+    }
+
+    /// The task's open failures outside its ranges: first those that a user can still retry or mark as resolved, then
+    /// those whose manual retry (redrive) is under way.
     pub fn listed_failures(&self) -> impl Iterator<Item = &Outcome> {
         self.failed.iter().chain(&self.tracking.redriven)
     }
@@ -30,7 +56,11 @@ impl TaskState {
             return ledger.open().chain(ledger.overdue()).count() as u64;
         }
         let redriven = self.live.iter().filter(|live| live.fire.trigger.is_redrive());
-        self.failed.iter().map(|failed| failed.count).sum::<u64>() + redriven.count() as u64
+        let in_ranges = match self.life {
+            Life::Deleted => 0,
+            Life::Pending | Life::Finished => self.failure_ranges.count(),
+        };
+        self.failed.iter().map(|failed| failed.count).sum::<u64>() + in_ranges + redriven.count() as u64
     }
 
     /// Whether `outcome` belongs to a failure that is still open.
@@ -40,13 +70,20 @@ impl TaskState {
             .all_failures()
             .map(|failed| failed.run())
             .chain(redriven.map(|live| self.run(live.fire)));
-        outcome.is_undone() && open.any(|run| run == outcome.run())
+        outcome.is_undone()
+            && (open.any(|run| run == outcome.run()) || self.failure_ranges.get(outcome.run()).is_some())
     }
 
     /// Removes the failure of `run` from the open failures, and records how it was resolved. That record also
     /// closes any later failure of the same run.
     pub(crate) fn resolve(&mut self, run: RunRef, by: ResolvedBy, at_ms: u64, note: &str) {
         self.failed.retain(|failure| !is_closed_by_resolution(failure, run, by));
+        self.failure_ranges.remove(run);
+
+        // A finished task has no time of expiry while it is kept for its failures.
+        if self.life == Life::Finished && !self.has_failures() {
+            self.expire_ms.get_or_insert(at_ms.saturating_add(FAILED_MS_MAX));
+        }
 
         self.tracking.edit(|tracked| {
             // If the run is resolved twice, the first record stands.

@@ -140,6 +140,20 @@ impl RunRef {
         matches!(self.origin.beside, Some((2, _)))
     }
 
+    /// The fire that began this run, unlike those of its redrives. Not for periods and notifications.
+    pub(crate) fn first_fire(self) -> FireKey {
+        let (trigger, number) = match self.origin.beside {
+            None => (Trigger::Schedule, 0),
+            Some((_, number)) if self.is_backfill() => (Trigger::Backfill, number),
+            Some((_, number)) => (Trigger::Manual, number),
+        };
+        FireKey {
+            due_ms: self.due_ms,
+            trigger,
+            number,
+        }
+    }
+
     /// The `webhook-id`.
     pub fn id(self, task: TaskKey) -> FireId {
         FireId::new(task, self.origin.revision, self.due_ms, self.origin.beside)

@@ -8,6 +8,7 @@ use crate::target::Target;
 use crate::task::alerted::Alerted;
 use crate::task::detail::AttemptKey;
 use crate::task::extract::Extract;
+use crate::task::failure_ranges::FailureRanges;
 use crate::task::fire::{FireKey, LiveFire, RunRef, Trigger};
 use crate::task::history::{AttemptRecord, HistoryPages};
 use crate::task::job::TaskJobs;
@@ -99,9 +100,11 @@ pub struct TaskState {
     /// The outcomes of the schedule's due times.
     pub counts: Counts,
     pub extract: Extract,
-    /// The open failures, oldest first: at most `FAILED_KEPT`, and a count of older ones (`failures.rs`).
-    /// With `period`, they are derived from the ledger.
+    /// The newest open failures, oldest first: at most `FAILED_KEPT`. Older ones are in `failure_ranges`, or else only
+    /// counted here (`failures.rs`). With `period`, they are derived from the ledger.
     pub failed: Vec<Outcome>,
+    /// The further open failures of a task that keeps all of them. They stay after a delete, so that it can be undone.
+    pub failure_ranges: FailureRanges,
     /// Number of fires that the schedule has not started.
     pub manual_fires: u32,
     /// Number of reported attempts for a fire that already had its final outcome.
@@ -122,7 +125,8 @@ pub struct TaskState {
     pub pause: Option<PauseState>,
     /// The newest writes, oldest first; at most `ANSWERED_KEPT`.
     pub answered: Vec<Answered>,
-    /// When the record is removed, in milliseconds since the Unix epoch. Set when the task is finished or deleted.
+    /// When the record is removed, in milliseconds since the Unix epoch. Set when the task is finished or deleted,
+    /// unless it is kept for its open failures.
     pub expire_ms: Option<u64>,
     /// The attempts whose details are stored, oldest first; at most `ATTEMPT_DETAILS_KEPT`, and one for each open failure.
     pub details: Vec<AttemptKey>,
@@ -164,6 +168,7 @@ impl TaskState {
             counts: Counts::default(),
             extract: Extract::default(),
             failed: Vec::new(),
+            failure_ranges: FailureRanges::default(),
             manual_fires: 0,
             repeated: 0,
             live: Vec::new(),

@@ -4,12 +4,17 @@ use crate::dispatch::loaded_task::LoadedTask;
 use crate::dispatch::read::Step;
 use crate::dispatch::{Dispatcher, Queued};
 use xcron_cluster::raft::Group;
-use xcron_core::features::calendars::{CalendarCopy, catch_up};
+use xcron_core::apply::timers_of;
+use xcron_core::due::DueNow;
+use xcron_core::features::calendars::{CalendarCopy, catch_up, late_extension_ms, waits_for_calendar};
 use xcron_core::op::Op;
 use xcron_core::op::calendar::{CalendarOp, Move, SeenCalendar};
 use xcron_core::task::TaskState;
 use xcron_schedule::Timetable;
 use xcron_types::id::TaskKey;
+
+/// How often a schedule that waits for its calendar is checked. An extension also wakes it at once.
+const ENDED_CALENDAR_POLL_MS: u64 = 3_600_000;
 
 /// Whether the calendar that was loaded with a task is still the one in effect.
 enum Freshness {
@@ -56,6 +61,36 @@ impl LoadedTask {
 }
 
 impl Dispatcher {
+    /// Like [`Self::find_due_attempts`], for a task with a calendar. Beyond the calendar's end, the schedule waits,
+    /// while the runs that exist already continue.
+    pub(super) async fn find_attempts_within_calendar(
+        &self,
+        task: &LoadedTask,
+        able_to_send_since_ms: u64,
+        now_ms: u64,
+    ) -> DueNow {
+        let timetable = &task.rules.timetable;
+        let since_ms = able_to_send_since_ms.max(timetable.as_ref().map_or(0, late_extension_ms));
+        let waits = move |timetable: &Option<Timetable>, state: &TaskState| {
+            timetable
+                .as_ref()
+                .is_some_and(|timetable| waits_for_calendar(timetable, state, now_ms))
+        };
+        let input = (timetable, &task.state);
+        if !self.searches().patiently(task.id.namespace(), input, waits).await {
+            return self.find_due_attempts(task, &task.rules, since_ms, now_ms).await;
+        }
+
+        // Without a next due time, no run is given up for the sake of one that cannot start.
+        let mut held = task.clone();
+        held.state.next_due_ms = None;
+        let mut due = self.find_due_attempts(&held, &task.rules, since_ms, now_ms).await;
+
+        let next_timer_ms = timers_of(&held.state).into_keys().find(|at_ms| *at_ms > now_ms);
+        due.waits_until_ms = Some(next_timer_ms.unwrap_or(u64::MAX).min(now_ms + ENDED_CALENDAR_POLL_MS));
+        due
+    }
+
     /// Before an attempt, makes sure that the due time of the run's `task` follows the latest version of its calendar
     /// (a list of holidays).
     ///

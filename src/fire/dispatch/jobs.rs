@@ -1,7 +1,6 @@
 //! Dispatcher support for long jobs: builds report URLs, times out overdue jobs, and publishes events when jobs end.
 
 use crate::dispatch::loaded_task::LoadedTask;
-use crate::dispatch::record::keeps_failed;
 use crate::dispatch::{Dispatcher, Queued};
 use xcron_cluster::raft::Group;
 use xcron_cluster::router::jobs::{JobHost, LiveOutputs};
@@ -165,16 +164,12 @@ impl Dispatcher {
 }
 
 impl JobHost for Dispatcher {
-    fn defaults(&self, group: &Group) -> JobDefaults {
+    fn defaults(&self, _: &Group) -> JobDefaults {
         let parts = &self.0.parts;
         JobDefaults {
             retry: parts.retry,
             retention_ms: parts.retention_ms,
-            failed_retention_ms: if keeps_failed(group) {
-                parts.failed_retention_ms
-            } else {
-                0
-            },
+            failed_retention_ms: parts.failed_retention_ms,
         }
     }
 

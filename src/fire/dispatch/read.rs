@@ -8,6 +8,7 @@ use crate::dispatch::{Dispatcher, Queued};
 use crate::window::Window;
 use xcron_cluster::raft::Group;
 use xcron_core::due::{DueAttempt, DueNow, Rules, due_attempts, due_results};
+use xcron_core::features::lost;
 use xcron_core::features::periods::due::{is_far_behind, open_due};
 use xcron_core::features::periods::ledger::RestoredLedgers;
 use xcron_core::op::Op;
@@ -228,12 +229,22 @@ impl Dispatcher {
 
         let due = if is_notification {
             due_results(&task.state, now_ms)
+        } else if task.state.extract.calendar.is_some() {
+            Box::pin(self.find_attempts_within_calendar(task, able_to_send_since_ms, now_ms)).await
         } else {
             // Due times that passed before this node could send count as missed.
             self.find_due_attempts(task, &task.rules, able_to_send_since_ms, now_ms)
                 .await
         };
-        self.first_due_step(run, task, &due)
+        let step = self.first_due_step(run, task, &due);
+
+        if let Step::Due { attempt, .. } = step
+            && attempt.skipped.count() > 0
+        {
+            let list = move |task: &Task, state: &TaskState| lost::before_attempt(task, state, attempt, now_ms);
+            return Box::pin(self.keep_lost_runs(group, task, list)).await.unwrap_or(step);
+        }
+        step
     }
 
     /// Checks whether the task's state needs an update before an attempt. Returns `None` if the attempt may proceed.
@@ -254,6 +265,11 @@ impl Dispatcher {
 
         let is_paused = task.state.pause.is_some();
         if is_paused {
+            let list = move |task: &Task, state: &TaskState| lost::before_end_of_pause(task, state, now_ms);
+            if let Some(step) = Box::pin(self.keep_lost_runs(group, task, list)).await {
+                return Some(step);
+            }
+
             let has_resumed = Box::pin(self.resume_if_pause_has_ended(group, run, task, now_ms)).await;
             if has_resumed {
                 return Some(Step::ReloadTask);

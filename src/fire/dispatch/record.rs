@@ -19,14 +19,12 @@ use xcron_core::op::calendar::Preconditions;
 use xcron_core::op::{AttemptResult, Claim, EncodedOps, FireRef, Op, Reply, Resume, Settle, Stamp};
 use xcron_core::reason::Reason;
 use xcron_core::retry::{Attempted, TargetAnswer};
-use xcron_core::secondary_index::Facet;
 use xcron_core::task::{FireKey, LiveFire, Outcome, TaskState, Trigger};
 use xcron_outbound::deliver::{LocalLimit, traceparent};
 use xcron_runtime::events::Event;
 use xcron_schedule::Timetable;
 use xcron_types::id::{FireId, TaskKey};
 use xcron_types::instant::rfc3339_ms;
-use xcron_types::limits::FAILED_TASKS_MAX;
 
 /// Shortest time between two log lines about the same target or local resource.
 pub(super) const LOG_PAUSE: Duration = Duration::from_secs(10);
@@ -88,13 +86,13 @@ impl Dispatcher {
             took_ms: Some(ended.took_ms),
             ..report_of(fire, task, attempt, answer.reason(), at_ms)
         };
-        let has_failed = matches!(result, AttemptResult::Failed | AttemptResult::Stop) || !task.state.failed.is_empty();
+        let has_failed = matches!(result, AttemptResult::Failed | AttemptResult::Stop) || task.state.has_failures();
         // A task that a 410 has ended waits for a person, even after its failed run was retried.
         let awaits_resume = || {
             let ending_run = gone::ending_run(&**group.store(), settle.of.key, &task.state);
             matches!(ending_run, Ok(Some(_)))
         };
-        if (has_failed && keeps_failed(group)) || awaits_resume() {
+        if has_failed || awaits_resume() {
             let expire_ms = at_ms.saturating_add(parts.failed_retention_ms);
             settle.expire_ms = settle.expire_ms.max(expire_ms);
         }
@@ -365,12 +363,6 @@ fn log_span(task: &LoadedTask, settle: &Settle) {
         took_us = settle.took_ms.map(|ms| ms.saturating_mul(1_000)),
         "callback"
     );
-}
-
-/// Whether a finished task with failed fires is kept longer than others: unless the group has very many of them.
-pub(super) fn keeps_failed(group: &Group) -> bool {
-    let count = group.store().facet_count(Facet::Failed);
-    count.is_ok_and(|count| count.tasks < FAILED_TASKS_MAX)
 }
 
 /// A report that no byte was sent and the due is skipped, for others to be made of.

@@ -525,7 +525,11 @@ fn dispatcher<P>(
         space: space.clone(),
         retry: config.retry.stated_policy(),
         retention_ms: config.retention_secs * 1_000,
-        failed_retention_ms: config.failed_retention_secs * 1_000,
+        failed_retention_ms: match config.failed_retention_secs {
+            0 => xcron_types::limits::FAILED_MS_MAX,
+            secs => secs * 1_000,
+        },
+        expires_open_failures: config.failed_retention_secs != 0,
         clock: world.clock.clone(),
         trusted_clock: trusted_clock.clone(),
         entropy: world.entropy.clone(),

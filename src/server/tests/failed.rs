@@ -10,6 +10,7 @@ use xcron_core::task::{FireKey, Outcome, Verdict};
 pub(super) fn failures(pages: &[Vec<TaskView>], (from, before_ms): (DueCursor, u64), limit: usize) -> Failures {
     let of = |view: &TaskView| {
         let fire = |outcome: &Outcome| FailedFire {
+            range_ms: None,
             task: view.task.id.clone(),
             outcome: *outcome,
             labels: view.state.extract.labels.clone(),

@@ -146,12 +146,7 @@ async fn failed(
         .await
         {
             Err(error) if error.code == Code::TaskNotFound => router::Failures::default(),
-            view => router::Failures {
-                fires: router::FailedFire::all_of(&view?)
-                    .filter(|fire| fire.outcome.at_ms >= wanted.since_ms)
-                    .collect(),
-                ..router::Failures::default()
-            },
+            view => router::Failures::of_task(&view?, from.at_ms),
         }
     } else {
         let reading = if is_everywhere {
@@ -230,7 +225,8 @@ impl Wanted {
     }
 
     fn matches(&self, fire: &router::FailedFire) -> bool {
-        self.accepts(&fire.labels, fire.target)
+        // A range of failures may begin before `since`.
+        fire.outcome.at_ms >= self.since_ms && self.accepts(&fire.labels, fire.target)
     }
 
     fn accepts(&self, labels: &[u64], target: Target) -> bool {

@@ -325,7 +325,7 @@ impl<V: View> Batch<'_, V> {
         at_ms: u64,
     ) -> Result<(), V::Error> {
         let mut unwarned_rules = self.alert_rules()?.rules.clone();
-        let warning = calendar_expiry_excerpt(calendar, at_ms);
+        let warning = calendar_expiry_excerpt(calendar, at_ms, self.follows(ApplyRule::KeepWork)?);
 
         for &key in tasks {
             let warned_rule_ids = self.raise_calendar_expiry(key, &unwarned_rules, &warning, at_ms)?;

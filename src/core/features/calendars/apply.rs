@@ -3,6 +3,7 @@
 use crate::apply::fire::finish_if_done;
 use crate::apply::{Batch, View};
 use crate::features::calendars::{CalendarCopy, CalendarId};
+use crate::history::ApplyRule;
 use crate::op::calendar::{CalendarOp, CalendarUpdate, Move, Preconditions, SeenCalendar};
 use crate::op::{Op, Reply};
 use crate::task::{InitialState, Life, PauseState, TaskState};
@@ -71,8 +72,12 @@ impl<V: View> Batch<'_, V> {
         let CalendarUpdate { key, version, days } = update.clone();
         let row = CalendarId::of_key(&key).row(self.group_key());
 
+        let runs_wait_beyond_end = self.follows(ApplyRule::KeepWork)?;
         let copy = match (self.row::<CalendarCopy>(&row)?, days) {
             (Some(old), _) if old.calendar.version >= version => return Ok(()),
+            (Some(old), Some(days)) if runs_wait_beyond_end => {
+                CalendarCopy::new(key, old.calendar.changed_or_extended(version, at_ms, days))
+            }
             (Some(old), Some(days)) => CalendarCopy::new(key, old.calendar.changed(version, at_ms, days)),
             // Keep the dates of a deleted calendar for the tasks that still use it.
             (Some(mut old), None) => {
@@ -124,6 +129,9 @@ impl<V: View> Batch<'_, V> {
             // The new calendar may leave the task without any further run.
             finish_if_done(state, update.expire_ms);
             // The dispatcher may be about to send the run at its old time.
+            loaded.refresh_dispatcher();
+        } else if update.next_due_ms.is_some_and(|due_ms| due_ms <= calendar.since_ms) {
+            // The run may have been waiting for this version of the calendar.
             loaded.refresh_dispatcher();
         }
         Ok(())

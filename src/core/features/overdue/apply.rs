@@ -94,7 +94,7 @@ impl<V: View> Batch<'_, V> {
         };
 
         let expires = state.life == Life::Finished && state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms);
-        if !expires || state.failed.is_empty() {
+        if !expires || !state.has_failures() {
             return Ok(());
         }
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::directory::Directory;
+use crate::features::calendars::waits_for_calendar;
 use crate::features::overdue::item::{Cause, UnfinishedWork};
 use crate::features::periods::owed::unfinished_periods;
 use crate::flow::{governing_flow_keys, parts_of};
@@ -99,6 +100,9 @@ impl<'a> Assessment<'a> {
         let mut items = unfinished_work(task, state, context.now_ms);
 
         // Say more precisely why each item is unfinished, where a setting explains it.
+        if let Some(calendar) = task.and_then(|task| calendar_that_blocks_schedule(task, state, context.now_ms)) {
+            attribute_to_calendar(&mut items, state, calendar);
+        }
         attribute_to_operator_setting(&mut items, task, &context.directory);
         if let Some(task) = task {
             mark_retries_as_recovering(&mut items, task, state, context.now_ms);
@@ -146,6 +150,27 @@ impl<'a> Assessment<'a> {
     /// The task's id, which is known even after a delete. `None` only in tests.
     pub(super) fn task_id(&self) -> Option<&TaskId> {
         self.state.extract.id.as_ref()
+    }
+}
+
+/// The name of the task's calendar, if the schedule waits for its extension.
+fn calendar_that_blocks_schedule<'t>(task: &'t Task, state: &TaskState, now_ms: u64) -> Option<&'t str> {
+    let calendar = task.definition.bounds.calendar.as_ref()?;
+    let timetable = task.timetable().ok()??;
+    let is_blocked = steps::quickly(|| waits_for_calendar(&timetable, state, now_ms))?;
+    is_blocked.then_some(calendar.name.as_str())
+}
+
+/// Names the `calendar` as the cause of the due times and periods that have no run yet.
+fn attribute_to_calendar(items: &mut [UnfinishedWork], state: &TaskState, calendar: &str) {
+    for item in items {
+        let has_run = match (item.fire.trigger.period(), &state.ledger) {
+            (Some(period), Some(ledger)) => ledger.is_recorded(period.index),
+            _ => state.live.iter().any(|live| live.fire == item.fire),
+        };
+        if item.cause == Cause::Queued && !has_run {
+            item.cause = Cause::CalendarEnded(calendar.to_owned());
+        }
     }
 }
 

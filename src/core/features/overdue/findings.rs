@@ -49,14 +49,26 @@ impl Assessment<'_> {
 
     /// The finding for the task's failed periods and failed runs, if it has any.
     fn open_failures(&self) -> Option<HealthFinding> {
-        let failed_runs: Vec<UnfinishedWork> = self
-            .failures_without_period()
-            .map(|failure| self.as_unfinished_work(failure))
-            .collect();
+        let mut failed_runs = Vec::from_iter(self.oldest_failure_in_ranges());
+        let others_in_ranges = self.state.failure_ranges.count().saturating_sub(1);
+        let recent = self.failures_without_period();
+        failed_runs.extend(recent.map(|failure| self.as_unfinished_work(failure)));
 
         let mut failures = self.failed_periods();
         failures.extend(&failed_runs);
-        self.finding_with_extra_count(FindingKind::OpenFailures, &failures, self.merged_failure_count())
+        let extra_count = self.merged_failure_count() + others_in_ranges;
+        self.finding_with_extra_count(FindingKind::OpenFailures, &failures, extra_count)
+    }
+
+    fn oldest_failure_in_ranges(&self) -> Option<UnfinishedWork> {
+        let range = self.state.failure_ranges.listed().first()?;
+        let failure = range.failures().next().filter(|_| self.state.life != Life::Deleted)?;
+        let cause = if range.is_retry_requested {
+            Cause::RetriedByClient(failure)
+        } else {
+            Cause::Failed(failure)
+        };
+        Some(UnfinishedWork::new(failure.fire, failure.fire.due_ms, cause))
     }
 
     /// The task's open failures, except those of periods, which [`Self::failed_periods`] returns.

@@ -42,6 +42,8 @@ pub(crate) enum Cause {
     FlowPaused(String),
     Held,
     Frozen,
+    /// The due time lies beyond the end of the calendar with this name.
+    CalendarEnded(String),
     /// A period whose due time has passed without starting it, for example after `skip-next`.
     NotStarted,
     /// The period waits for the earlier period with this label, because the task sets `in_order`, or because that
@@ -173,6 +175,11 @@ impl UnfinishedWork {
                 "frozen",
                 "the cluster is frozen (if another cluster has taken over, stop this one instead)".into(),
                 "xcron cluster unfreeze".into(),
+            ),
+            Cause::CalendarEnded(calendar) => (
+                "calendar_ended",
+                format!("calendar {calendar} has ended: add its holidays, and a later valid_until"),
+                command(namespace, "calendar show", calendar, ""),
             ),
             Cause::NotStarted => ("not_started", "the due time passed without a run".into(), retry()),
             Cause::EarlierPeriod(earlier) => ("earlier_period", format!("waiting for period {earlier}"), inspect()),

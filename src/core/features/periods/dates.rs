@@ -326,7 +326,7 @@ impl<'t> Dates<'t> {
         };
         let Some(due_ms) = due_ms else { return due_periods };
 
-        let newest_index = self.period_at(due_ms);
+        let newest_index = self.period_at(due_ms).min(self.last_known_period());
         let mut left_to_miss = self.count_periods_to_miss(ledger, newest_index, runs_max);
 
         for entry in self.newly_due_oldest_first(ledger, newest_index, due_ms) {
@@ -351,6 +351,12 @@ impl<'t> Dates<'t> {
         }
 
         due_periods
+    }
+
+    /// The last period that the calendar covers. Nobody knows yet which later days are business days.
+    fn last_known_period(&self) -> u32 {
+        let valid_until = self.business_calendar.and_then(|calendar| calendar.days.valid_until);
+        valid_until.map_or(u32::MAX, |day| self.rule.unit.index(day))
     }
 
     /// Of the newly due periods up to `newest_index`, counts those that cannot get a run, because they exceed

@@ -2,6 +2,7 @@
 
 use crate::apply::View;
 use crate::auxiliary::AuxRow;
+use crate::features::calendars::waits_for_calendar;
 use crate::features::periods::dates::Dates;
 use crate::features::periods::ledger::{PeriodLedger, Ranges, RestoredLedgers};
 use crate::features::periods::review::{pending_review, update_reused_ledger};
@@ -199,6 +200,9 @@ fn advance_schedule_and_open_periods(
     now_ms: u64,
 ) -> Option<Op<'static>> {
     let timetable = dates.timetable.as_ref()?;
+    if waits_for_calendar(timetable, state, now_ms) {
+        return None;
+    }
     let passed = PassedDueTimes::find(timetable, state, now_ms)?;
 
     let due_periods = periods_due_by(dates, ledger, passed.latest_ms);

@@ -301,7 +301,7 @@ impl PeriodLedger {
 
     /// Whether the period `index` has had a run, or is marked as missed or resolved. Also true of every period before
     /// the ledger's first one.
-    pub(super) fn is_recorded(&self, index: u32) -> bool {
+    pub(crate) fn is_recorded(&self, index: u32) -> bool {
         self.mark(index) != Mark::Unopened
     }
 

@@ -4,7 +4,9 @@
 use std::iter::successors;
 
 use crate::apply::View;
-use crate::intent::decide::{Decided, Decider, Decision, Undecided, success_response};
+use crate::features::calendars::waits_for_calendar;
+use crate::features::lost;
+use crate::intent::decide::{Decided, Decider, Decision, Undecided, success_response, update_then_decide_again};
 use crate::intent::{Intent, Rejection};
 use crate::op::tracking::{NextDue, ScheduleChange};
 use crate::op::{ExpectedState, Op};
@@ -93,6 +95,14 @@ impl<V: View> Decider<'_, V> {
         // A new schedule resets the count of begun runs, which `max_runs` limits.
         let runs_begun = if is_same_schedule { state.begun } else { 0 };
         let plan = edit.plan_next_due(runs_begun).ok_or(Rejection::Finished)?;
+        if let NextDue::QueueRun { missed, .. } = plan.old_due_treatment
+            && state.next_due_ms == old_position.next_due_ms
+            && self.is_upgraded()?
+            && let Some(update) = lost::before_write(&old, state, missed, self.at.now_ms)
+        {
+            return Ok(update_then_decide_again(update, state));
+        }
+
         let cancelled = edit.cancelled_runs(plan);
         let effect_on_runs = ScheduleChange {
             jitter_ms: self.jitter_offset_ms(definition),
@@ -347,11 +357,31 @@ impl ScheduleEdit<'_> {
             return self.plan_fresh_start();
         }
 
+        if let Some(plan) = self.plan_for_held_due_time(old_next_ms) {
+            return Some(plan);
+        }
+
         if old_next_ms <= self.now_ms {
             self.plan_for_past_due_time(old_next_ms, runs_begun)
         } else {
             self.plan_for_future_due_time(old_next_ms, runs_begun)
         }
+    }
+
+    /// Plans the edit when `old_next_ms` waits for the extension of the calendar, so that nothing was sent for it. The
+    /// new schedule takes over from the start of that day. `None` if the ordinary rules apply.
+    fn plan_for_held_due_time(&self, old_next_ms: u64) -> Option<NextDuePlan> {
+        let old = self.old_timetable.as_ref()?;
+        let new = self.new_timetable.as_ref()?;
+        let business = old.business()?;
+        let is_held = waits_for_calendar(old, self.state, self.now_ms) && old_next_ms >= business.calendar_end_ms()?;
+        if !is_held || self.keep_or_cancel == Some(OpenRuns::Cancel) || new.fixed_delay_ms().is_some() {
+            return None;
+        }
+
+        let after_ms = (business.start_of_day_ms(old_next_ms) - 1).max(self.state.latest_due_ms().unwrap_or(0));
+        let new_due_ms = skip_spent_due_times(new, self.state, new.next_after(after_ms));
+        NextDuePlan::if_due_time_left(NextDue::DropSilently, new_due_ms)
     }
 
     /// Plans the edit when the old schedule's next due time, `old_next_ms`, has already come.

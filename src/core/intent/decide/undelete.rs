@@ -13,7 +13,8 @@ use crate::stored;
 use crate::target::Target;
 use crate::task::lifecycle::CheckedDelete;
 use crate::task::{
-    Definition, FireKey, InitialState, MisfirePolicy, Outcome, PauseState, Schedule, Task, TaskState, Trigger, Verdict,
+    Definition, FireKey, InitialState, MisfirePolicy, Outcome, Overlap, PauseState, Schedule, Task, TaskState, Trigger,
+    Verdict,
 };
 use xcron_schedule::Timetable;
 use xcron_types::limits::{CLOCK_OFFSET_MS_MAX, FAILED_MS_MAX, MISFIRE_MS_MIN};
@@ -226,6 +227,14 @@ fn exported_progress(definition: &Definition) -> InitialState {
     definition.outset.as_deref().cloned().unwrap_or_default()
 }
 
+/// Whether the due times that passed during the delete stay due. The dispatcher then runs the latest, and keeps each of
+/// the others as a lost run that can be retried.
+fn is_left_to_dispatcher(definition: &Definition) -> bool {
+    definition.misfire.policy == MisfirePolicy::Latest
+        && definition.overlap == Overlap::QueueOne
+        && definition.names_its_date()
+}
+
 /// Builds one outcome for `count` consecutive due times that passed while the task was deleted, starting with
 /// `first_due_ms`.
 fn missed_outcome(state: &TaskState, first_due_ms: u64, count: u64, policy: MisfirePolicy, now_ms: u64) -> Outcome {
@@ -270,7 +279,7 @@ impl ContinuationPlanner<'_> {
 
         // Handle the due times that passed while the task was deleted. A task with `period` catches up on them by
         // itself, and a paused task would not have run at those times anyway.
-        if definition.period.is_none() && self.state.pause.is_none() {
+        if definition.period.is_none() && self.state.pause.is_none() && !is_left_to_dispatcher(definition) {
             self.apply_misfire_policy(definition.misfire.policy);
         }
 

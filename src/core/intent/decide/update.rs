@@ -91,7 +91,7 @@ impl<V: View> Decider<'_, V> {
             .live
             .iter()
             .any(|live| matches!(live.fire.trigger, Trigger::Redrive(_)));
-        let has_open_work = is_redriven || !state.failed.is_empty() || state.ledger.is_some();
+        let has_open_work = is_redriven || state.has_failures() || state.ledger.is_some();
         let may_amend = state.next_due_ms.is_none() && (has_open_work || self.keeps_run());
         match self.due_after_update(definition, &old, state, is_named) {
             Err(Undecided::Rejected(Rejection::Finished)) if may_amend => Ok(self.amend(&revised(old, definition))),

@@ -2,10 +2,14 @@
 //! definition.
 
 use crate::apply::View;
+use crate::features::lost;
 use crate::features::overdue::gone;
 use crate::features::periods::{notes, request};
 use crate::form::invalid::malformed;
-use crate::intent::decide::{Decided, Decider, Decision, Undecided, is_past, success_response};
+use crate::history;
+use crate::intent::decide::{
+    Decided, Decider, Decision, Undecided, is_past, success_response, update_then_decide_again,
+};
 use crate::intent::{Intent, Rejection, When, Written, dues_to_backfill};
 use crate::op::ledger::Action;
 use crate::op::tracking::TrackingOp;
@@ -23,6 +27,10 @@ const COUNTED_AHEAD_MS: u64 = 366 * 24 * 60 * 60 * 1_000;
 
 impl<V: View> Decider<'_, V> {
     pub(super) fn with_task(&self, state: &TaskState) -> Decided<V> {
+        if let Some(update) = self.keep_runs_lost_before_pause(state)? {
+            return Ok(update);
+        }
+
         match self.request.intent.bare() {
             Intent::Create(definition) => self.create_again(definition, state),
             Intent::Put(definition, condition) => self.put(definition, *condition, state),
@@ -53,6 +61,19 @@ impl<V: View> Decider<'_, V> {
             Intent::Redrive(fire) => self.redrive(*fire, state),
             Intent::SkipNext => self.skip_next(state),
         }
+    }
+
+    /// The update that must come first if the task is paused, because a write may skip the due times of the pause.
+    fn keep_runs_lost_before_pause(&self, state: &TaskState) -> Result<Option<Decision>, Undecided<V::Error>> {
+        if state.pause.is_none() || !state.extract.is_template || !self.is_upgraded()? {
+            return Ok(None);
+        }
+        let update = lost::before_end_of_pause(&self.read_task(state)?, state, self.at.now_ms);
+        Ok(update.map(|update| update_then_decide_again(update, state)))
+    }
+
+    pub(super) fn is_upgraded(&self) -> Result<bool, Undecided<V::Error>> {
+        history::is_upgraded(self.view).map_err(Undecided::View)
     }
 
     fn pause(&self, until_ms: Option<u64>, note: &str, state: &TaskState) -> Decided<V> {
@@ -237,8 +258,9 @@ impl<V: View> Decider<'_, V> {
                 .iter()
                 .find(|known| known.run.id(self.key) == id)
         };
-        let failed = state.failed.iter().find(|failed| failed.run().id(self.key) == id);
-        failed.copied().ok_or_else(|| match resolved().map(|known| known.by) {
+        let mut failures = state.failed.iter().copied().chain(state.failure_ranges.unretried());
+        let failed = failures.find(|failed| failed.run().id(self.key) == id);
+        failed.ok_or_else(|| match resolved().map(|known| known.by) {
             Some(ResolvedBy::LaterRun) if state.extract.is_template => Rejection::Covered,
             Some(ResolvedBy::Redrive) | None => Rejection::NotFailed,
             Some(by) => Rejection::Resolved(by),
@@ -306,7 +328,12 @@ impl<V: View> Decider<'_, V> {
                 return Err(Rejection::Narrower { due_ms }.into());
             }
         }
-        room_for(1, state)?;
+        // A task that keeps every failure also remembers the retries that have no room yet.
+        if let Err(busy) = room_for(1, state)
+            && !(self.is_upgraded()? && self.read_task(state)?.definition.keeps_every_failure())
+        {
+            return Err(busy.into());
+        }
         let op = Op::Redrive(Redrive {
             key,
             revision: state.revision,

@@ -164,7 +164,7 @@ impl Updater {
     pub(super) fn intent_for(&self, view: &TaskView, now_ms: u64) -> Result<Option<Intent>, Invalid> {
         let TaskView { task, state } = view;
         let old = &task.definition;
-        let has_nothing_to_send = state.life != Life::Pending && state.failed.is_empty() && state.ledger.is_none();
+        let has_nothing_to_send = state.life != Life::Pending && !state.has_failures() && state.ledger.is_none();
         if has_nothing_to_send || !self.edit.concerns(old) {
             return Ok(None);
         }

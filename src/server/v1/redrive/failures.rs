@@ -15,8 +15,9 @@ pub(super) const SEARCH_TIME: Duration = Duration::from_secs(1);
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct FailurePosition {
     time_and_task: DueCursor,
-    /// The label of a period, or else empty. Thousands of missed periods can share one `time_and_task`.
-    period: String,
+    /// Orders the failures that share one `time_and_task`: the label of a period, the due time of a run in a range of
+    /// failures, or else empty.
+    rank: String,
 }
 
 impl FailurePosition {
@@ -27,35 +28,40 @@ impl FailurePosition {
     fn at(time_and_task: DueCursor) -> Self {
         Self {
             time_and_task,
-            period: String::new(),
+            rank: String::new(),
         }
     }
 
-    pub(super) fn of(FailedFire { task, outcome, .. }: &FailedFire) -> Self {
+    pub(super) fn of(failure: &FailedFire) -> Self {
+        let outcome = &failure.outcome;
+        let rank = match failure.range_ms {
+            Some(_) => format!("{:020}", outcome.fire.due_ms),
+            None => outcome.fire.trigger.period().map(PeriodRun::label).unwrap_or_default(),
+        };
         Self {
             time_and_task: DueCursor {
-                at_ms: outcome.at_ms,
-                key: task.key(),
+                at_ms: failure.range_ms.unwrap_or(outcome.at_ms),
+                key: failure.task.key(),
             },
-            period: outcome.fire.trigger.period().map(PeriodRun::label).unwrap_or_default(),
+            rank,
         }
     }
 
     /// The position as page tokens have it. Frozen, because the next request may reach a node of another release.
     pub(super) fn text(&self) -> String {
         let cursor = due_text(self.time_and_task);
-        if self.period.is_empty() {
+        if self.rank.is_empty() {
             cursor
         } else {
-            format!("{cursor}~{}", self.period)
+            format!("{cursor}~{}", self.rank)
         }
     }
 
     pub(super) fn parse(text: &str) -> Option<Self> {
-        let (cursor, period) = text.split_once('~').unwrap_or((text, ""));
+        let (cursor, rank) = text.split_once('~').unwrap_or((text, ""));
         Some(Self {
             time_and_task: read_due(cursor)?,
-            period: period.to_owned(),
+            rank: rank.to_owned(),
         })
     }
 }

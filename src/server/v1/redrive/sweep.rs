@@ -131,17 +131,17 @@ impl BulkRetry<'_> {
 
     /// Finds one page of the unresolved failed runs that match the filter.
     async fn search_failures(&self, from: &FailurePosition) -> FailurePage {
-        // Stop at the end of the requested range. Also leave out runs that have failed since the bulk retry
-        // began, because it may have sent them itself.
-        let before_ms = self.began_ms.min(self.until_ms());
-        let accept_any_outcome = |_: &Outcome| true;
+        // Leave out runs that have failed since the bulk retry began, because it may have sent them itself.
+        let before_ms = self.began_ms;
+        // The search cannot stop at `until`, because a range of failures is listed under its last one.
+        let is_before_until = |failure: &Outcome| failure.at_ms < self.until_ms();
         failures::search(
             self.api,
             self.filter,
             from,
             before_ms,
             self.page_size(),
-            &accept_any_outcome,
+            &is_before_until,
         )
         .await
     }

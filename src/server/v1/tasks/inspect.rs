@@ -80,10 +80,7 @@ async fn find_fire_key(
     {
         return Ok(live.fire);
     }
-    if let Some(failure) = state
-        .all_failures()
-        .find(|failure| failure.run().id(task_key) == fire_id)
-    {
+    if let Some(failure) = state.failure_with_id(task_key, fire_id) {
         return Ok(failure.fire);
     }
 

@@ -80,8 +80,14 @@ fn period_excerpt(label: &str, outcome: &Outcome, response: &str) -> String {
 }
 
 /// The text of an alert that a calendar is running out of dates. Empty if it is not running out at `at_ms`.
-pub(super) fn calendar_expiry_excerpt(stored: &CalendarCopy, at_ms: u64) -> String {
+pub(super) fn calendar_expiry_excerpt(stored: &CalendarCopy, at_ms: u64, runs_wait_beyond_end: bool) -> String {
     let (_namespace, name) = parts_of(&stored.key);
-    // Every replica must store identical text, so the language is fixed and the wording must not change.
-    running_out_warning(name, &stored.calendar.days, at_ms, Language::English).unwrap_or_default()
+    // Every replica must store identical text, so the language is fixed and the wording changes only with a rule.
+    let warning = running_out_warning(name, &stored.calendar.days, at_ms, Language::English).unwrap_or_default();
+    if runs_wait_beyond_end {
+        return warning;
+    }
+    warning
+        .replace("later runs are waiting", "only its weekend counts now")
+        .replace("later runs will wait", "after that only its weekend counts")
 }
