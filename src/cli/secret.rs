@@ -13,7 +13,7 @@ use crate::complain;
 use crate::exit::usage;
 use crate::online::{Api, Online};
 use crate::output::Format;
-use xcron_core::signing::subject_of;
+use xcron_core::form::secret_subject::subject_of;
 use xcron_runtime::secret::{BOM_WARNING, ClusterSecret, PEM_WARNING, has_public_key, read_key_file};
 use xcron_storage::identity::{DataDirectory, SECRET_FILE};
 use xcron_types::id::DEFAULT;

@@ -25,7 +25,7 @@ use crate::features::alerts::channel::Channel;
 use crate::features::alerts::rule::Rule;
 use crate::flow::{FlowLimits, FlowPause, Pace};
 use crate::quota::{FireQuota, FullQuota, Quota};
-use crate::signing::{Move, Signer, record_move};
+use crate::signing::{OriginMove, Signer, record_move};
 use crate::task::Callback;
 use xcron_schedule::{BusinessDays, Calendar};
 use xcron_types::id::NodeId;
@@ -78,7 +78,7 @@ pub struct Directory {
     /// By the [`resource::Resource::WORD`] and the key of a resource that exists.
     pub owners: BTreeMap<(String, String), String>,
     /// The latest bulk moves of each namespace, oldest first.
-    pub moves: BTreeMap<String, Vec<Move>>,
+    pub moves: BTreeMap<String, Vec<OriginMove>>,
 }
 
 /// A change of the directory. Logs contain it: append-only.
@@ -115,7 +115,7 @@ pub enum Edit {
     /// Writes a resource, and sets its owner. An empty one is none.
     WithOwner(String, Box<Edit>),
     /// Adds a move of this namespace to [`Directory::moves`].
-    RecordMove(String, Move),
+    RecordMove(String, OriginMove),
 }
 
 impl Edit {

@@ -19,10 +19,11 @@ pub mod replace;
 mod retry;
 pub mod rule;
 pub mod schedule;
+pub mod secret_subject;
 pub mod show;
 pub mod side_effects;
 pub mod sizes;
-pub(crate) mod url;
+mod url;
 
 pub use show::result_body;
 pub use xcron_types::json::{invalid, merge};

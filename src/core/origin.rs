@@ -55,6 +55,15 @@ pub fn origin_text(url: &str) -> Option<String> {
     Some(origin_of(url).ok()?.origin().ascii_serialization())
 }
 
+/// The URL parser reads a backslash as a slash.
+pub(crate) const SEGMENT_ENDS: [char; 4] = ['/', '\\', '?', '#'];
+
+/// The path, query and fragment of a URL.
+pub(crate) fn after_origin(url: &str) -> &str {
+    let (_, from_host) = url.split_once("://").unwrap_or_default();
+    from_host.find(SEGMENT_ENDS).map_or("", |start| &from_host[start..])
+}
+
 /// As [`Url::parse`].
 pub fn url_of(url: &str) -> Result<Url, ParseError> {
     let path = before_path(url).map(|start| &url[start.len() - 1..]);

@@ -22,22 +22,9 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::form::bulk::after_origin;
-use crate::form::url;
-use crate::origin::origin_text;
+use crate::origin::{after_origin, origin_text};
 use crate::task::Callback;
-use xcron_types::id::TaskId;
 use xcron_types::limits::{FORMER_ORIGINS_MAX, MOVES_MAX, NAMESPACE_MOVES_MAX};
-
-/// The subject of the secret that a user asks for with a URL or a name. The error is a message.
-pub fn subject_of(text: &str) -> Result<String, String> {
-    if !text.contains('/') {
-        TaskId::parse(text).map_err(|error| format!("the secret's name {error}"))?;
-        return Ok(text.to_owned());
-    }
-    url::check(text).map_err(|error| format!("the URL {error}"))?;
-    Ok(origin_text(text).unwrap_or_default())
-}
 
 /// The secrets that sign a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
@@ -53,7 +40,7 @@ pub enum Signer {
 
 impl Signer {
     /// The signer for a request to `url`, which is one of the URLs of `callback`. `moves` are those of its namespace.
-    pub fn of(callback: &Callback, url: &str, moves: &[Move]) -> Self {
+    pub fn of(callback: &Callback, url: &str, moves: &[OriginMove]) -> Self {
         if let Some(name) = &callback.sign_with {
             return Self::Named(name.as_str().into());
         }
@@ -67,7 +54,7 @@ impl Signer {
         if is_callback_origin {
             origins.extend_from_slice(callback.moved_from());
         }
-        for Move { from, to } in moves.iter().rev() {
+        for OriginMove { from, to } in moves.iter().rev() {
             if origins.contains(to) && !origins.contains(from) {
                 origins.push(from.clone());
             }
@@ -118,7 +105,7 @@ fn path_of(url: &str) -> &str {
 
 /// A bulk move between two origins. Stored, so the encoding is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Move {
+pub struct OriginMove {
     pub from: String,
     pub to: String,
 }
@@ -126,7 +113,7 @@ pub struct Move {
 /// Adds a move to `moves`, which has those of each namespace, oldest first. A move back replaces the move that it undoes.
 ///
 /// If there are too many, the namespace with the most forgets its oldest.
-pub(crate) fn record_move(moves: &mut BTreeMap<String, Vec<Move>>, namespace: &str, new: &Move) {
+pub(crate) fn record_move(moves: &mut BTreeMap<String, Vec<OriginMove>>, namespace: &str, new: &OriginMove) {
     let own = moves.entry(namespace.to_owned()).or_default();
     own.retain(|old| old != new && (&old.from, &old.to) != (&new.to, &new.from));
     own.push(new.clone());
@@ -159,9 +146,9 @@ mod tests {
         callbacks.reduce(edit).expect("a URL")
     }
 
-    fn record(moves: &mut BTreeMap<String, Vec<Move>>, namespace: &str, from: &str, to: &str) {
+    fn record(moves: &mut BTreeMap<String, Vec<OriginMove>>, namespace: &str, from: &str, to: &str) {
         let (from, to) = (format!("http://{from}"), format!("http://{to}"));
-        record_move(moves, namespace, &Move { from, to });
+        record_move(moves, namespace, &OriginMove { from, to });
     }
 
     /// The former origins that sign a new task for `url` after these moves between hosts.

@@ -16,7 +16,7 @@ use crate::exit::{CliError, Exit, usage};
 use crate::import::found::{Command, ParsedJobs};
 use crate::import::origins::Nodes;
 use crate::online::Api;
-use xcron_core::signing::subject_of;
+use xcron_core::form::secret_subject::subject_of;
 use xcron_types::limits::{LIVE_FIRES_MAX, WORKER_RUNS_MAX};
 use xcron_types::text::shell_word;
 use xcron_types::text_file::{self, Comments};

@@ -7,7 +7,7 @@ use crate::directory::resource::{RESOURCES, ResourceKind};
 use crate::export::alerting::{NamedLine, format_json_line, is_selected, resource_lines};
 use crate::flow::parts_of;
 use crate::quota::FullQuota;
-use crate::signing::Move;
+use crate::signing::OriginMove;
 use xcron_types::alerts::{AlertDefinition, ChannelDefinition};
 use xcron_types::calendars::CalendarDefinition;
 
@@ -54,7 +54,7 @@ pub struct FlowLine {
 pub struct MoveLine {
     pub namespace: String,
     #[serde(flatten)]
-    pub origins: Move,
+    pub origins: OriginMove,
 }
 
 /// The body of `POST /v1/flows/{name}/pause`.

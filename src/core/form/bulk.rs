@@ -1,6 +1,7 @@
 //! Validates a bulk update, and applies it to one task's definition.
 
 use crate::form::{read, url};
+use crate::origin::{SEGMENT_ENDS, after_origin};
 use crate::target::{Target, bare_target, target_of};
 use crate::task::{Definition, HIDDEN};
 use xcron_types::json::{Fault, Invalid, JsonMembers, malformed, must_be, parse};
@@ -196,15 +197,6 @@ impl UrlPrefix {
         let ends_segment = rest.is_empty() || rest.starts_with(SEGMENT_ENDS);
         (ends_segment && target_of(url) == self.target).then_some(rest)
     }
-}
-
-/// The URL parser reads a backslash as a slash.
-const SEGMENT_ENDS: [char; 4] = ['/', '\\', '?', '#'];
-
-/// The path, query and fragment of a URL.
-pub(crate) fn after_origin(url: &str) -> &str {
-    let (_, from_host) = url.split_once("://").unwrap_or_default();
-    from_host.find(SEGMENT_ENDS).map_or("", |start| &from_host[start..])
 }
 
 #[cfg(test)]

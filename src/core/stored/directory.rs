@@ -103,7 +103,7 @@ mod tests {
     #[test]
     fn a_move_is_frozen() {
         let (from, to) = ("a".to_owned(), "b".to_owned());
-        let edit = Edit::RecordMove("n".to_owned(), crate::signing::Move { from, to });
+        let edit = Edit::RecordMove("n".to_owned(), crate::signing::OriginMove { from, to });
         assert_eq!(postcard::to_stdvec(&edit).expect("it encodes"), b"\x10\x01n\x01a\x01b");
 
         let moved = Directory::default().edited(&edit).expect("room");

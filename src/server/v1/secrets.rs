@@ -6,7 +6,7 @@ use axum::extract::State;
 
 use crate::Shared;
 use crate::http::{ApiError, Json, NoStore, Operation, Path, PathParameter, Routes};
-use xcron_core::signing::subject_of;
+use xcron_core::form::secret_subject::subject_of;
 use xcron_types::id::Namespace;
 use xcron_types::problem::Code;
 use xcron_types::tokens::{self, Scope};

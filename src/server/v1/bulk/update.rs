@@ -21,7 +21,7 @@ use xcron_core::form::side_effects;
 use xcron_core::intent::{Arming, Condition, Intent};
 use xcron_core::reason::Reason;
 use xcron_core::retry::RetryPlan;
-use xcron_core::signing::Move;
+use xcron_core::signing::OriginMove;
 use xcron_core::target::target_of;
 use xcron_core::task::{Definition, Life, Phase, TaskView};
 use xcron_types::id::{FireId, Namespace};
@@ -95,7 +95,7 @@ impl Updater {
 
             let (from, to) = (url_move.from.origin.clone(), url_move.to.origin.clone());
             if from != to && api.directory.is_upgraded() {
-                move_record = Some(Edit::RecordMove(namespace.to_string(), Move { from, to }));
+                move_record = Some(Edit::RecordMove(namespace.to_string(), OriginMove { from, to }));
             } else if from != to {
                 notes_on_settings.push(format!(
                     "The cluster's upgrade is not complete, so only the secret of {to} will sign tasks without `sign_with`."
