@@ -68,6 +68,7 @@ run_steps() {
     drills)
         step 'operating drill' python3 -B tests/drill/drill.py "$built/xcron"
         step 'mishaps' python3 -B tests/drill/mishaps.py "$built/xcron" all
+        step 'rolling restart beside slow handlers' python3 -B scripts/bench.py rolling-restart "$built/xcron"
         step 'real servers' python3 -B scripts/servers.py "$built/xcron"
         step 'real servers on a busy machine' python3 -B scripts/servers.py "$built/xcron" --busy 4
         ;;

@@ -12,7 +12,7 @@ x-image: &image
 x-node: &node
   <<: *image
   restart: unless-stopped
-  stop_grace_period: 15s
+  stop_grace_period: 660s
   secrets: [cluster]
   ulimits:
     nofile: 65536

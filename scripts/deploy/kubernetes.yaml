@@ -48,7 +48,7 @@ spec:
     metadata:
       labels: {app: xcron}
     spec:
-      terminationGracePeriodSeconds: 15
+      terminationGracePeriodSeconds: 660
       automountServiceAccountToken: false
       # They would be variables that begin with XCRON_.
       enableServiceLinks: false

@@ -112,9 +112,15 @@ impl World {
         let targets = Targets::new(options.seed, recorder.clone(), groups);
         let secrets = secrets(options.seed);
         let commits: Arc<Mutex<(Commits, Vec<Violation>)>> = Arc::default();
+        let defaults = Config::default();
         let config = Config {
             groups,
             replicas: options.replicas,
+            // Simulated targets hang for only ten seconds.
+            stop_timeout_ms: options.config.stop_timeout_ms.min(20_000),
+            chose_in_flight_max: options.config.fire.in_flight_max != defaults.fire.in_flight_max,
+            chose_in_flight_per_target_max: options.config.fire.in_flight_per_target_max
+                != defaults.fire.in_flight_per_target_max,
             ..options.config.clone()
         };
         let common = Common {

@@ -78,6 +78,8 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     let is_default = |key: &str| sources.get(key) == Some(&Source::Default);
     config.chose_groups = !is_default("groups");
+    config.chose_in_flight_max = !is_default("fire.in_flight_max");
+    config.chose_in_flight_per_target_max = !is_default("fire.in_flight_per_target_max");
     config.divide_memory(is_default);
     config.rejoin = args.rejoin;
     run_with(config, Arc::new(SystemClock::default()), args.until_stdin_ends)

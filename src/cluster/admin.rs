@@ -492,6 +492,11 @@ impl Cluster {
         placement::settle_members(&self.0.groups, longest).await;
     }
 
+    /// Whether the tasks keep running once this node has stopped.
+    pub fn can_be_spared(&self) -> bool {
+        placement::can_be_spared(&self.0.groups, &self.0.view.borrow())
+    }
+
     /// Transfers all leaderships of this node to others, within `longest`. A leadership that cannot be transferred stays.
     pub async fn hand_everything_over(&self, longest: Duration) {
         placement::hand_everything_over(&self.0.groups, &self.0.view, longest).await;

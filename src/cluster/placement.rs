@@ -36,7 +36,7 @@ use plans::Plans;
 use room::RoomCheck;
 use successors::{fitness, healthier, sort_by_fitness};
 
-pub use leaving::{hand_everything_over, remove_lost_replicas, settle_members};
+pub use leaving::{can_be_spared, hand_everything_over, remove_lost_replicas, settle_members};
 pub use plans::{current_plan, wanted_replicas};
 pub use room::AskForRoom;
 pub use successors::HandOver;
@@ -54,7 +54,7 @@ const MOVING_MIN: usize = 4;
 const PASSES_LED_MIN: u32 = 4;
 /// Longest time for one step. The next pass checks again.
 const STEP: Duration = Duration::from_secs(10);
-/// Longest time that a draining leader waits for callbacks in flight, however long their timeout is.
+/// Longest time that a draining leader waits for callbacks in flight that it cannot hand over, however long their timeout is.
 const DRAIN_WAIT_MAX: Duration = Duration::from_mins(1);
 /// How long a transfer of leadership waits for the outcomes of running attempts.
 const PAUSE_MAX: Duration = Duration::from_millis(800);

@@ -15,6 +15,7 @@ mod fires;
 mod flows;
 mod forecast;
 mod handlers;
+mod handover;
 pub mod health;
 pub mod jobs;
 mod pages;

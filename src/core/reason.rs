@@ -34,7 +34,7 @@ pub enum NoAnswer {
     Other,
     /// The settings of the node do not allow callbacks to this address.
     NotAllowed,
-    /// [`NoAnswer::Tls`] or [`NoAnswer::Connect`], with what was wrong. [`Reason`] says how it is stored.
+    /// One of the failures above, with what was wrong. [`Reason`] says how it is stored.
     #[serde(skip)]
     Caused(Cause),
 }
@@ -56,7 +56,7 @@ impl NoAnswer {
     }
 }
 
-/// What was wrong with TLS, the proxy or the OAuth token. The numbers are stored: append-only.
+/// What was wrong with TLS, the proxy, the OAuth token or the response. The numbers are stored: append-only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     /// No trusted authority has signed the target's certificate.
@@ -84,11 +84,15 @@ pub enum Cause {
     TokenRefused = 1_012,
     /// The token endpoint was not reached, or its answer has no token that can be used.
     TokenFailed = 1_013,
+    /// The response began with a success status, and broke off.
+    ResponseBroken = 1_014,
+    /// The response began with a success status, and did not end in time.
+    ResponseUnfinished = 1_015,
 }
 
 impl Cause {
     /// Each cause with its name in the API and the log, and the failure that it explains. In the order of their numbers.
-    const ALL: [(Self, &'static str, NoAnswer); 14] = [
+    const ALL: [(Self, &'static str, NoAnswer); 16] = [
         (Self::CertificateUntrusted, "certificate_untrusted", NoAnswer::Tls),
         (Self::CertificateExpired, "certificate_expired", NoAnswer::Tls),
         (Self::CertificateNotYetValid, "certificate_not_yet_valid", NoAnswer::Tls),
@@ -103,6 +107,8 @@ impl Cause {
         (Self::ProxyFailed, "proxy_failed", NoAnswer::Connect),
         (Self::TokenRefused, "token_refused", NoAnswer::Connect),
         (Self::TokenFailed, "token_failed", NoAnswer::Connect),
+        (Self::ResponseBroken, "response_broken", NoAnswer::Reset),
+        (Self::ResponseUnfinished, "response_unfinished", NoAnswer::Timeout),
     ];
 
     /// The name in the API and the log.
@@ -223,6 +229,23 @@ impl Reason {
         match self {
             Self::None(NoAnswer::Caused(cause)) => Some(cause.name()),
             _ => None,
+        }
+    }
+
+    /// Whether the response began with a success status and did not end, so that any part of the work may be done.
+    pub fn is_incomplete_success(self) -> bool {
+        matches!(
+            self,
+            Self::None(NoAnswer::Caused(Cause::ResponseBroken | Cause::ResponseUnfinished))
+        )
+    }
+
+    /// The same reason without its [`Cause`].
+    #[must_use]
+    pub fn without_cause(self) -> Self {
+        match self {
+            Self::None(NoAnswer::Caused(cause)) => Self::None(cause.of()),
+            other => other,
         }
     }
 

@@ -7,8 +7,12 @@
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use url::Url;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::origin::{LastOrigin, origin_of};
+
+/// How long a target may take for a request, unless the task or the node states a timeout.
+pub const DEFAULT_TIMEOUT_MS: u64 = 5 * 60 * 1_000;
 
 thread_local! {
     static IN_DEFAULT: LastOrigin<Target> = const { LastOrigin::none() };
@@ -61,6 +65,19 @@ pub fn flow_of(namespace: &str, name: &str) -> Target {
     let mut target = Target::default();
     target.0.copy_from_slice(&hasher.finalize()[..16]);
     target
+}
+
+/// Tells the paths of one target apart. The query is ignored, and so are segments that contain a digit, which are taken
+/// for ids.
+pub fn path_hash(url: &str) -> u64 {
+    let without_query = url.split(['?', '#']).next().unwrap_or_default();
+    let mut hash = 0;
+    for segment in without_query.split('/').skip(3) {
+        if !segment.bytes().any(|byte| byte.is_ascii_digit()) {
+            hash = xxh3_64_with_seed(segment.as_bytes(), hash);
+        }
+    }
+    hash
 }
 
 /// Whether xcron can call the URL: http or https, without user name and password.

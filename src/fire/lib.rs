@@ -7,6 +7,7 @@ pub mod features;
 pub mod firing;
 pub mod flows;
 pub mod group;
+pub mod handover;
 mod keys;
 mod lane_owners;
 mod metrics;

@@ -14,7 +14,7 @@
 //! Known limits:
 //!
 //! - A flow with several hosts is charged to its first task's host.
-//! - Hanging tasks can occupy all four permits of a throttled target.
+//! - Hanging tasks can occupy all four permits of a throttled target. `queues/slow.rs` frees them only for other paths.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::hash::Hash;
@@ -29,6 +29,7 @@ use self::capacity::Capacity;
 use self::child_flows::Parents;
 use self::health::{Health, TrackRecord};
 use self::share::{QueuePosition, Share};
+use self::slow::{SlowPaths, SlowUsage};
 
 mod allowance;
 mod batches;
@@ -37,11 +38,13 @@ mod capacity;
 mod child_flows;
 mod health;
 mod share;
+mod slow;
 mod succession;
 
 pub use allowance::Allowance;
 pub(crate) use capacity::LoadSignal;
 pub use health::{PROBES, Reaction};
+pub use slow::SlowLimits;
 
 /// Most idle flows whose health is remembered.
 const REMEMBERED_MAX: usize = 4_096;
@@ -72,6 +75,7 @@ pub struct FireQuotas {
 struct FlowQueue<K, T> {
     owner: FlowOwner<K>,
     waiting: VecDeque<T>,
+    slow: SlowPaths<T>,
     in_flight: usize,
     /// Of those in flight, how many take a second permit.
     connecting: usize,
@@ -96,6 +100,7 @@ struct Space<K> {
     allowance: Allowance,
     in_flight: usize,
     waiting: usize,
+    slow_usage: SlowUsage,
     /// See [`Allowance::next_at`].
     used_until: Duration,
     turn: u64,
@@ -104,6 +109,9 @@ struct Space<K> {
 /// The waiting items of many flows. `target` is the key of a flow.
 pub struct Queues<K, T> {
     limits: QueueLimits,
+    slow_limits: SlowLimits,
+    slow_usage: SlowUsage,
+    is_winding_down: bool,
     /// A request takes a second permit until it has its connection.
     counts_connecting: bool,
     by_flow: FastMap<K, FlowQueue<K, T>>,
@@ -140,6 +148,9 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     pub fn new(limits: QueueLimits) -> Self {
         Self {
             limits,
+            slow_limits: SlowLimits::default(),
+            slow_usage: SlowUsage::default(),
+            is_winding_down: false,
             counts_connecting: false,
             by_flow: FastMap::default(),
             namespaces: BTreeMap::new(),
@@ -178,6 +189,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         let queue = self.by_flow.entry(target).or_insert_with(|| FlowQueue {
             owner: owner.clone(),
             waiting: VecDeque::new(),
+            slow: SlowPaths::new(self.slow_limits, self.is_winding_down),
             in_flight: 0,
             connecting: 0,
             record: TrackRecord::new(self.limits.in_flight_per_target_max),
@@ -204,7 +216,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
 
     /// The next item that may start at the monotonic time `now`. It is in flight until [`Self::finish`] is called for its flow.
     pub fn pop_at(&mut self, now: Duration) -> Option<(K, T)> {
-        let free = self.limits.in_flight_max - self.permits;
+        let free = self.limits.in_flight_max.saturating_sub(self.permits);
         let extra = usize::from(self.counts_connecting);
         if free <= extra {
             return None;
@@ -222,11 +234,12 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         self.turns += 1;
         let turn = self.turns;
         let item = self.change(target, |queue| {
+            let item = queue.take_next();
             queue.in_flight += 1;
             queue.connecting += extra;
             queue.record.credit = queue.record.credit.saturating_sub(1);
             queue.turn = turn;
-            queue.waiting.pop_front()
+            item
         });
         item.flatten().map(|item| (target, item))
     }
@@ -237,7 +250,10 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     }
 
     pub fn finish(&mut self, target: K) {
-        self.change(target, |queue| queue.in_flight = queue.in_flight.saturating_sub(1));
+        self.change(target, |queue| {
+            queue.in_flight = queue.in_flight.saturating_sub(1);
+            queue.slow.unclog();
+        });
     }
 
     /// Records the result of an attempt for the health of its flow. `began` is the monotonic time of its start.
@@ -259,7 +275,11 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         let mut targets: Vec<_> = self.by_flow.keys().copied().collect();
         targets.sort_unstable();
         for target in targets {
-            self.change(target, |queue| queue.waiting.retain(&mut keep));
+            self.change(target, |queue| {
+                queue.waiting.retain(&mut keep);
+                queue.slow.aside_mut().for_each(|aside| aside.retain(&mut keep));
+                queue.slow.unclog();
+            });
         }
     }
 
@@ -340,7 +360,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         let granted = self.flow_permits.get(&target).map_or(0, |granted| *granted as usize);
         let queue = self.by_flow.get(&target);
         TargetLoad {
-            wanting: queue.map_or(0, |queue| queue.waiting.len()).saturating_sub(granted),
+            wanting: queue.map_or(0, FlowQueue::startable_count).saturating_sub(granted),
             held: queue.map_or(0, |queue| queue.in_flight) + granted,
         }
     }
@@ -362,7 +382,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             attempts: 0,
             is_failing: false,
             in_flight: queue.in_flight as u64,
-            waiting: queue.waiting.len() as u64,
+            waiting: queue.waiting_count() as u64,
             breaker: match queue.record.health() {
                 Health::Silent => Breaker::Open,
                 _ if is_slowed => Breaker::Slowed,
@@ -386,7 +406,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
     /// The items of a flow that wait, and those in flight.
     pub fn counts(&self, target: K) -> (usize, usize) {
         let queue = self.by_flow.get(&target);
-        queue.map_or((0, 0), |queue| (queue.waiting.len(), queue.in_flight))
+        queue.map_or((0, 0), |queue| (queue.waiting_count(), queue.in_flight))
     }
 
     /// The most items that one flow of this namespace can have in flight.
@@ -411,14 +431,16 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         if let Some(since) = queue.idle.take() {
             self.idle.remove(&since);
         }
-        let (before, waiting, in_flight) = (queue.standing, queue.waiting.len(), queue.in_flight);
+        let (before, waiting, in_flight) = (queue.standing, queue.waiting_count(), queue.in_flight);
+        let slow_before = queue.slow.usage();
         let result = change(queue);
+        queue.slow.forget_idle_paths();
         let mut is_permitted = true;
         // Most nodes have no such flow.
         if !self.flow_permits.is_empty()
             && let Some(granted) = self.flow_permits.get_mut(&target)
         {
-            *granted = u32::try_from(queue.waiting.len()).unwrap_or(u32::MAX).min(*granted);
+            *granted = u32::try_from(queue.startable_count()).unwrap_or(u32::MAX).min(*granted);
             is_permitted = *granted > 0;
         }
         let after = queue.stand(is_permitted);
@@ -433,7 +455,10 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             space.share.update(queue.owner.host, target, before, after);
         }
         for count in [&mut space.waiting, &mut self.waiting] {
-            *count = *count + queue.waiting.len() - waiting;
+            *count = *count + queue.waiting_count() - waiting;
+        }
+        for usage in [&mut space.slow_usage, &mut self.slow_usage] {
+            usage.recount(slow_before, queue.slow.usage());
         }
         for count in [&mut space.in_flight, &mut self.in_flight] {
             *count = *count + queue.in_flight - in_flight;
@@ -447,7 +472,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             key.map(|key| self.ready.remove(&key));
             self.ready.extend(new_key);
         }
-        if queue.waiting.is_empty() && queue.in_flight == 0 {
+        if queue.waiting_count() == 0 && queue.in_flight == 0 {
             self.stop_following(target);
             self.remember_idle(target);
         }
@@ -491,12 +516,15 @@ impl<K, T> FlowQueue<K, T> {
     }
 
     fn standing_now(&self, is_permitted: bool) -> QueuePosition {
+        let permits = self.in_flight + self.connecting - self.slow.usage().without_permit;
+        let quick_requests = self.in_flight - self.slow.on_known_paths();
         QueuePosition {
             health: self.record.health(),
-            permits: self.in_flight + self.connecting,
+            permits,
+            quick_permits: permits.min(quick_requests + self.connecting),
             turn: self.turn,
-            wants_permit: is_permitted && !self.waiting.is_empty() && self.in_flight < self.allowed(),
-            has_priority: self.in_flight == 0 || self.record.credit > 0,
+            wants_permit: is_permitted && self.has_room() && self.startable_count() > 0,
+            has_priority: quick_requests == 0 || self.record.credit > 0,
         }
     }
 }
@@ -508,6 +536,7 @@ impl<K: Copy + Ord + Hash> Space<K> {
             allowance,
             in_flight: 0,
             waiting: 0,
+            slow_usage: SlowUsage::default(),
             used_until: Duration::ZERO,
             turn,
         }

@@ -86,8 +86,11 @@ struct Busy {
     at_ms: u64,
     /// It was deleted or updated after its fire had started: nothing more of it may start.
     cancelled: bool,
-    /// Only its outcome is left to record, which has a bound of its own. It counts neither for its lane nor for the window.
+    /// It counts neither for its lane nor for the window, because it has a bound of its own: only its outcome is left to record,
+    /// or it is on a slow path.
     is_aside: bool,
+    /// It has claimed an at-most-once run, or has begun under an earlier leadership.
+    owes_outcome: bool,
     /// The latest due time whose request has passed its last look under this ticket.
     sent_due_ms: Option<u64>,
     /// Entries of the task that became due while it was busy. They are put back when it is released.
@@ -154,6 +157,7 @@ impl Busy {
             at_ms,
             cancelled: false,
             is_aside: false,
+            owes_outcome: false,
             sent_due_ms: None,
             again: Vec::new(),
         }
@@ -192,7 +196,9 @@ impl Window {
         // Its due times are in the index, and are scanned like all others.
         for (work, ticket) in dispatched {
             self.lanes.take_over(ticket.target);
-            self.busy.insert(work, Busy::new(ticket, Phase::Begun, true, u64::MAX));
+            let mut busy = Busy::new(ticket, Phase::Begun, true, u64::MAX);
+            busy.owes_outcome = true;
+            self.busy.insert(work, busy);
         }
     }
 
@@ -255,6 +261,8 @@ impl Window {
         let (phase, ticket) = (busy.phase, busy.ticket);
         match phase {
             Phase::Begun => {}
+            // Its ticket may stay queued for minutes, and must not begin to count for the lane.
+            Phase::Queued if busy.is_aside => self.forget(work),
             // The new revision does not wait in the queue of the old target.
             Phase::Queued => {
                 self.stale.insert(ticket.number, ticket.target);
@@ -348,7 +356,7 @@ impl Window {
         taken
     }
 
-    /// The attempts of this ticket have ended, and its outcome will be recorded later: the next fire of its lane may be taken. Returns
+    /// Lets the next fire of this ticket's lane be taken, although the ticket is not released yet. Returns
     /// whether half of the lane's quota is free.
     pub fn set_aside(&mut self, ticket: &Ticket) -> bool {
         let busy = self.busy.get_mut(&ticket.work);

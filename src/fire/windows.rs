@@ -8,9 +8,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use crate::handover::Handovers;
 use crate::metrics::Metrics;
-use crate::window::{Dispatched, Next, Ticket, Window};
-use xcron_cluster::raft::{AppliedHook, Unrecorded};
+use crate::window::{Dispatched, Next, Ticket, Window, Work};
+use xcron_cluster::raft::{AppliedHook, AttemptHolder, Unrecorded};
 use xcron_core::apply::{Changes, GroupState};
 use xcron_types::id::{GroupCount, GroupId, TaskKey};
 
@@ -56,7 +57,13 @@ impl GroupWindow {
             window.continue_numbers(former);
             window.continue_bars(former);
         }
-        window.inherit(slot.take());
+
+        // Inherited attempts may last for minutes, so they must not fill their lanes.
+        let dispatched = slot.take();
+        window.inherit(dispatched.clone());
+        for ticket in dispatched.values() {
+            window.set_aside(ticket);
+        }
         *slot = Slot::Open(Box::new(window));
     }
 
@@ -64,6 +71,26 @@ impl GroupWindow {
     pub fn close(&self) {
         let mut slot = self.slot.lock();
         *slot = Slot::Closed(slot.take());
+    }
+
+    /// Makes the next window treat another node's attempt like one that this node has begun. Returns `false` if this node
+    /// already leads the group, or already has an attempt of that task.
+    pub(crate) fn inherit_later(&self, ticket: Ticket) -> bool {
+        match &mut *self.slot.lock() {
+            Slot::Closed(dispatched) if !dispatched.contains_key(&ticket.work) => {
+                dispatched.insert(ticket.work, ticket);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    /// The ticket under which an attempt of `work` is being made or reported, whether or not a window is open.
+    pub(crate) fn begun_ticket(&self, work: Work) -> Option<Ticket> {
+        match &*self.slot.lock() {
+            Slot::Open(window) => window.begun_ticket(work),
+            Slot::Closed(dispatched) => dispatched.get(&work).copied(),
+        }
     }
 
     /// Calls `look` with the window, under its lock. `None` while this node does not lead the group.
@@ -125,6 +152,7 @@ impl GroupWindow {
 pub struct Windows {
     groups: Arc<[GroupWindow]>,
     pub(crate) changed_jobs: Arc<crate::features::jobs::ChangedJobs>,
+    pub(crate) handovers: Arc<Handovers>,
     metrics: Arc<Metrics>,
 }
 
@@ -133,6 +161,7 @@ impl Windows {
         Self {
             groups: count.iter().map(|_| GroupWindow::default()).collect(),
             changed_jobs: Arc::default(),
+            handovers: Arc::default(),
             metrics,
         }
     }
@@ -239,6 +268,10 @@ impl AppliedHook for Windows {
     fn lift(&self, group: GroupId, generation: u64, key: TaskKey) {
         let lift = |window: &mut Window| (window.generation() == generation).then(|| window.lift(key));
         self.of(group).with(lift);
+    }
+
+    fn attempt_holder(&self) -> Option<&dyn AttemptHolder> {
+        Some(self)
     }
 }
 

@@ -27,6 +27,8 @@ const PEERS_WANTED: u64 = 2_304;
 const CONNECTIONS_MIN: u64 = 16;
 /// Minimum number of callbacks in flight.
 const IN_FLIGHT_MIN: u64 = 8;
+/// Connections of slow callbacks beyond the limit in flight, if there are enough files.
+const SLOW_WANTED: u64 = 8_192;
 
 /// The limits of all parts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,6 +43,8 @@ pub struct Shares {
     pub in_flight: u32,
     /// Idle connections to all targets of callbacks together.
     pub idle: u32,
+    /// Connections of slow callbacks beyond `in_flight`. They get only the files that no other part wants.
+    pub slow: u32,
 }
 
 /// The numbers that the settings ask for.
@@ -94,6 +98,7 @@ impl Default for Shares {
             connections: u32::MAX,
             in_flight: u32::MAX,
             idle: u32::MAX,
+            slow: count(SLOW_WANTED),
         }
     }
 }
@@ -141,6 +146,7 @@ pub fn divide(limit: u64, wanted: &Wanted) -> Result<Shares, TooFew> {
         connections,
         in_flight,
         idle,
+        slow: count(left.min(SLOW_WANTED)),
     })
 }
 
@@ -169,6 +175,7 @@ mod tests {
             + of(shares.connections)
             + of(shares.in_flight) * PER_CALLBACK
             + of(shares.idle)
+            + of(shares.slow)
     }
 
     #[test]

@@ -153,10 +153,9 @@ settings! {
         /// Origins at which long jobs reach the API to report, such as `https://xcron.example.com`. On loopback it defaults to every
         /// node's address; elsewhere `callback.completion` requires it
         public_url: PublicOrigins = PublicOrigins::default(), "URL[,URL]";
-        /// Graceful shutdown timeout, counted from the signal. Unfinished work is aborted and repeated by the next
-        /// leader
+        /// Longest time that a stopping node waits for its callbacks in flight. Those that remain are repeated
         #[serde(deserialize_with = "units::millis")]
-        stop_timeout_ms: u64 = 8_000, "MS", in 100..=TIMEOUT_MS_MAX;
+        stop_timeout_ms: u64 = TIMEOUT_MS_MAX + 30_000, "MS", in 100..=2 * TIMEOUT_MS_MAX;
         /// How long finished tasks remain readable, and the ids of finished and deleted tasks reserved
         #[serde(deserialize_with = "units::secs")]
         retention_secs: u64 = DAY_SECS, "SECS", in 1..=10 * 366 * DAY_SECS;
@@ -175,6 +174,9 @@ settings! {
         rejoin: bool,
         /// Whether `groups` was set explicitly. If the data has another number of groups, a warning is logged then.
         chose_groups: bool,
+        /// Whether these limits of `fire` were set explicitly. Slow callbacks may exceed only their defaults.
+        chose_in_flight_max: bool,
+        chose_in_flight_per_target_max: bool,
         /// `peer_advertise`, if it is a name.
         peer_name: Option<String>,
         /// Open files for each part of the node. Computed at start, not a setting.
@@ -185,13 +187,13 @@ settings! {
 settings! {
     /// How callbacks are made.
     pub struct Fire in "fire." {
-        /// Maximum concurrent callbacks across all targets
+        /// Maximum concurrent callbacks across all targets. Unless it is set, callbacks that take over a second may exceed it
         in_flight_max: u32 = 1_024, "COUNT", in 1..=100_000;
-        /// Maximum concurrent callbacks to one target (scheme, host and port)
+        /// Maximum concurrent callbacks to one target (scheme, host and port). Unless it is set, slow paths may double it
         in_flight_per_target_max: u32 = 256, "COUNT", up to in_flight_max;
-        /// Timeout for one attempt, including connecting
+        /// Timeout for one attempt, from connecting to the end of the response
         #[serde(deserialize_with = "units::millis")]
-        timeout_ms: u64 = 10_000, "MS", in 1..=TIMEOUT_MS_MAX;
+        timeout_ms: u64 = xcron_core::target::DEFAULT_TIMEOUT_MS, "MS", in 1..=TIMEOUT_MS_MAX;
         /// Connection timeout for one attempt
         #[serde(deserialize_with = "units::millis")]
         connect_timeout_ms: u64 = 3_000, "MS", up to timeout_ms;
@@ -317,6 +319,16 @@ pub enum LogFormat {
 }
 
 impl Config {
+    /// What slow callbacks may use in addition to the limits of `fire`. A limit that was set explicitly counts them too.
+    pub(crate) fn slow_limits(&self) -> xcron_fire::queues::SlowLimits {
+        let unless = |is_chosen: bool, extra: u32| if is_chosen { 0 } else { extra as usize };
+        xcron_fire::queues::SlowLimits {
+            connections_max: unless(self.chose_in_flight_max, self.files.slow),
+            beyond_flow_max: unless(self.chose_in_flight_per_target_max, self.fire.in_flight_per_target_max),
+            aside_max: self.fire.window_tasks_max as usize,
+        }
+    }
+
     /// Whether callbacks may go to private addresses and to this machine.
     pub(crate) fn allows_private_targets(&self) -> bool {
         match self.fire.private_targets {

@@ -77,6 +77,8 @@ use xcron_types::instant::rfc3339_ms;
 pub use audit_file::last_forwarded;
 pub use bootstrap::{Bootstrap, Bootstrapped, PeerAccess, bootstrap};
 pub use error::{BootstrapError, NodeError};
+use xcron_types::limits::ATTEMPT_TIMEOUT_MS_MAX;
+
 pub use front::{Listeners, Shown, Waiting, waiting};
 pub use open::{check_outbound, note_damage};
 pub use recover::{Offline, Survey};
@@ -98,6 +100,8 @@ const REQUESTS_TIMEOUT: Duration = Duration::from_secs(5);
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// Time that is reserved for the last requests and callbacks after the leaderships have moved.
 const LAST_TIMEOUT: Duration = Duration::from_secs(1);
+/// How often a stopping node counts a round of its firing loops.
+const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 /// How much later than the router's deadline an answer may be sent.
 const ANSWER_GRACE: Duration = Duration::from_secs(2);
 
@@ -335,32 +339,31 @@ struct Node {
 impl Node {
     /// Stops in order, within the time that the reason allows.
     async fn stop(mut self, reason: Reason, front: ApiServer) {
-        // The timeout of an attempt limits its time.
-        let attempt = Duration::from_millis(self.config.fire.timeout_ms) + REQUESTS_TIMEOUT;
         let longest = match reason {
             Reason::Told => Duration::from_millis(self.config.stop_timeout_ms),
-            Reason::Drained => TRANSFER_TIMEOUT + attempt + REQUESTS_TIMEOUT,
+            Reason::Drained => TRANSFER_TIMEOUT + Duration::from_millis(ATTEMPT_TIMEOUT_MS_MAX) + 2 * REQUESTS_TIMEOUT,
         };
         let end = self.clock.monotonic() + longest;
         let left = || end.saturating_sub(self.clock.monotonic());
+        let left_for_callbacks = || left().saturating_sub(LAST_TIMEOUT + CLOSE_TIMEOUT);
+
         // Leaderships move to other nodes before this one closes its connections. Clients are served until then.
         self.cluster.settle_members(SETTLE_TIMEOUT.min(left())).await;
         self.moving.shutdown().await;
+        // Groups that need this node's vote start no run once they know that it stops, so they learn it last.
+        if !self.cluster.can_be_spared() {
+            self.wait_for_callbacks(left_for_callbacks().saturating_sub(TRANSFER_TIMEOUT))
+                .await;
+        }
         self.cluster.announce_end(left()).await;
-        let transfer = left().saturating_sub(LAST_TIMEOUT + CLOSE_TIMEOUT);
-        self.cluster.hand_everything_over(transfer.max(left() / 2)).await;
-        // This comes immediately after the transfers: otherwise placement on the other nodes would move leaderships back.
+        self.cluster
+            .hand_everything_over(left_for_callbacks().max(left() / 2))
+            .await;
+        self.wait_for_callbacks(left_for_callbacks()).await;
+
         self.cluster.leave_gossip().await;
         let api = front.stop();
-        // Only a leader can record outcomes. Without one, there is less to wait for.
-        let leads = self.groups.iter().any(|group| group.leads().is_some());
-        let longest = if leads { attempt } else { REQUESTS_TIMEOUT };
-        if let (_, in_flight @ 1..) = self.dispatcher.load() {
-            tracing::info!(in_flight, "waiting for in-flight callbacks");
-        }
-        self.firing
-            .stop(longest.min(left().saturating_sub(CLOSE_TIMEOUT)))
-            .await;
+        self.firing.stop(left().saturating_sub(CLOSE_TIMEOUT)).await;
         // Requests without an answer by then are cut off. For their clients the result is unknown.
         drop(tokio::time::timeout(REQUESTS_TIMEOUT.min(left().saturating_sub(CLOSE_TIMEOUT)), api).await);
         let close = async {
@@ -376,6 +379,19 @@ impl Node {
             Err(_) => {
                 tracing::warn!("timed out closing the groups; all acknowledged writes are on disk");
             }
+        }
+    }
+
+    /// Waits at most `longest` for the callbacks in flight. The groups that this node leads keep running meanwhile.
+    async fn wait_for_callbacks(&self, longest: Duration) {
+        if let (_, in_flight @ 1..) = self.dispatcher.load() {
+            tracing::info!(in_flight, "waiting for in-flight callbacks");
+        }
+
+        let mut ended = std::pin::pin!(tokio::time::timeout(longest, self.dispatcher.wind_down()));
+        while tokio::time::timeout(ROUND_INTERVAL, &mut ended).await.is_err() {
+            // The service manager's watchdog is fed for as long as rounds are counted.
+            self.windows.count_round();
         }
     }
 

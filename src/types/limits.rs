@@ -304,12 +304,12 @@ pub const FAILED_MS_MAX: u64 = 14 * 24 * 60 * 60 * 1_000;
 pub const TARGET_ROWS_MAX: u64 = 512;
 
 const _: () = assert!(HISTORY_PAGE_OUTCOMES < OUTCOMES_KEPT, "some outcomes stay in the state");
-/// Maximum number of bytes that are read from a target's answer. The rest is dropped together with the connection.
+/// Maximum number of bytes that are kept of a target's answer. The rest is read and discarded.
 pub const ANSWER_BYTES_MAX: usize = 64 << 10;
 /// Maximum number of headers in a target's answer. An answer with more headers, or with a head above the buffer of the
 /// HTTP client (at least 400 KiB), counts as no answer, whatever its status is.
 pub const ANSWER_HEADERS_MAX: usize = 512;
-/// Maximum number of bytes that a kept connection reads for one response: its heads, its body, and the framing of chunks.
+/// Maximum number of bytes in a row that a response may have without any content: heads, trailers, and the framing of chunks.
 pub const ANSWER_WIRE_BYTES_MAX: usize = 512 << 10;
 /// How long an address may be silent before the next one of its name is tried too, in milliseconds (RFC 8305).
 pub const NEXT_ADDRESS_MS: u64 = 250;

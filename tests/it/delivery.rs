@@ -18,7 +18,7 @@ use tokio::time::timeout;
 use crate::harness::client::{Client, count, one_shot};
 use crate::harness::node::{Node, Place};
 use crate::harness::sink::Sink;
-use crate::harness::{PATIENCE, eventually, wall_secs};
+use crate::harness::{PATIENCE, eventually, namespace, wall_secs};
 
 const OK: &[u8] = b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n";
 
@@ -422,4 +422,49 @@ sink.arrivals().iter().any(|arrival| arrival.attempt == 2).then_some(()) }).awai
         sink.arrivals().iter().all(|arrival| arrival.attempt <= 2),
         "a new connection is not stale"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_success_that_breaks_off_fails_in_doubt_and_is_not_retried() {
+    let place = Place::new();
+    let node = place.node().start().await;
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let url = format!("http://{}/", listener.local_addr().expect("bound"));
+    tokio::spawn(async move {
+        while let Ok((mut stream, _)) = listener.accept().await {
+            if read_request(&mut stream).await.is_some() {
+                let _ = stream
+                    .write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nhalf")
+                    .await;
+            }
+        }
+    });
+
+    let mut client = node.client();
+    client
+        .create_soon(wall_secs() + 1, |due| one_shot("cut", due, &url, "{}"))
+        .await;
+    let outcome = ended(&mut client, "cut").await;
+    let shown = ["verdict", "cause", "in_doubt", "attempts"].map(|field| outcome[field].to_string());
+    assert_eq!(shown, [r#""failed""#, r#""response_broken""#, "true", "1"], "{outcome}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_attempt_ends_long_before_its_timeout_if_the_receivers_machine_dies() {
+    let test = "delivery::an_attempt_ends_long_before_its_timeout_if_the_receivers_machine_dies";
+    if !namespace::is_inside(&["--map-root-user", "--net"], test, "needs unshare -rn, and ip") {
+        return;
+    }
+    let (place, sink) = (Place::new(), Sink::start().await);
+    let node = place.node().start().await;
+    let task = |due| at_most_once("silent", due, &sink.url("/hang"));
+    node.client().create_soon(wall_secs() + 1, task).await;
+    sink.wait_for("silent", 1).await;
+
+    let status = Command::new("ip").args(["link", "set", "lo", "down"]).status();
+    assert!(status.is_ok_and(|status| status.success()));
+    eventually("the attempt has ended", async || {
+        node.stderr().contains("run failed").then_some(())
+    })
+    .await;
 }

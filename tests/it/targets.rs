@@ -71,6 +71,39 @@ async fn a_large_backlog_of_one_target_delays_no_other() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_backlog_on_a_hanging_path_delays_no_other_path_of_its_target() {
+    let (place, sink) = (Place::new(), Sink::start().await);
+    let node = place.node().set("groups", 2).start().await;
+    // More than the target's limit, and than its queues in both groups hold.
+    create_all(&node, 1, tasks("hung", 1_000, &sink.url("/hang"))).await;
+    create_all(&node, 2, tasks("quick", 100, &sink.url("/ok"))).await;
+    for number in 0..100 {
+        sink.wait_for(&format!("quick-{number}"), 1).await;
+    }
+
+    sink.release();
+    sink.wait_for_count(1_100).await;
+    let runs: HashSet<_> = sink.arrivals().into_iter().map(|arrival| arrival.fire).collect();
+    assert_eq!((runs.len(), sink.count()), (1_100, 1_100), "once each");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn more_hanging_hosts_than_permits_delay_no_new_host() {
+    let (place, hung, quick) = (Place::new(), Sink::start_as_many().await, Sink::start().await);
+    let node = place.node().start().await;
+    let task = |n: usize| {
+        let url = hung.url_at(&format!("127.4.{}.{}", n / 250, n % 250 + 1), "/hang");
+        json!({"schedule": {"after": "0s"}, "callback": {"url": url}})
+    };
+    let hosts: Vec<_> = (0..900).map(task).collect();
+    call(&mut node.client(), Method::POST, "/v1/tasks:batch", json!(hosts)).await;
+    hung.wait_for_count(900).await;
+
+    create_all(&node, 1, tasks("quick", 50, &quick.url("/ok"))).await;
+    quick.wait_for_count(50).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn many_hung_targets_delay_no_other() {
     let place = Place::new();
     let hung = join_all((0..12).map(|_| Sink::start())).await;

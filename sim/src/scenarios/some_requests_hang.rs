@@ -25,7 +25,8 @@ pub(super) async fn play(stage: Stage) {
         let second = if second < first + SECS { second } else { last };
         let hangs = second < last && task.is_multiple_of(HUNG_EVERY);
         healthy += usize::from(!hangs);
-        let url = if hangs { "http://ok.test/hang" } else { HEALTHY };
+        // Both have the same path, so only the order of the responses tells them apart.
+        let url = if hangs { "http://ok.test/?/hang" } else { HEALTHY };
         let task = once(format!("task-{task}"), second, url);
         stage.demand(client.create(task).await == CallResult::Done, "a task is created");
     }

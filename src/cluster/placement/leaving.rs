@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use crate::gossip::{ClusterView, Health};
 use crate::placement::is_clock_off;
 use crate::placement::successors::fitness;
-use crate::raft::{Group, Groups, TransferMode};
+use crate::raft::{Group, Groups, HandoverStep, TransferMode};
 use xcron_types::id::{GroupId, NodeId};
 
 /// How often a node checks for replicas without a leader.
@@ -24,6 +24,8 @@ const SETTLED_POLL_INTERVAL: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 /// Time that is reserved for the transfers themselves, whatever callbacks are in flight.
 const TRANSFER_MAX: Duration = Duration::from_secs(2);
+/// How long a stopping node waits for a successor to catch up.
+const CATCH_UP_MAX: Duration = Duration::from_secs(6);
 
 /// Removes the replicas of groups of which this node is no longer a member. Runs until it is dropped.
 pub async fn remove_lost_replicas(groups: Groups, view: watch::Receiver<Arc<ClusterView>>) {
@@ -92,25 +94,31 @@ pub async fn settle_members(groups: &Groups, longest: Duration) {
     }
 }
 
-/// Transfers all leaderships of this node at the same time, within `longest`. If no other node can lead a group yet, but one will
-/// soon, it is waited for. Before, the callbacks in flight may end, because only this node can record their outcomes.
+/// Whether every group in which this node votes has a majority without it.
+pub fn can_be_spared(groups: &Groups, view: &ClusterView) -> bool {
+    let stays = |node: &NodeId| {
+        let is_alive = view.members.get(node).is_some_and(|member| member.is_alive);
+        is_alive && *node != view.me && !groups.is_departing(*node)
+    };
+    groups.with_tasks().all(|group| {
+        let voters = group.members().voters();
+        !voters.contains(&view.me) || 2 * voters.iter().filter(|node| stays(node)).count() > voters.len()
+    })
+}
+
+/// Transfers all leaderships of this node at the same time, within `longest`. The callbacks in flight are handed over,
+/// or else waited for.
 pub async fn hand_everything_over(groups: &Groups, view: &watch::Receiver<Arc<ClusterView>>, longest: Duration) {
     let led = groups.iter().filter(|group| group.leads().is_some());
     let patience = longest.saturating_sub(TRANSFER_MAX);
     let handed_over = led.map(async |group| {
-        // Also without a successor: what is due meanwhile still fires.
-        end_fires(&group, patience).await;
-        while has_successor(groups, &group, &view.borrow()) {
-            let to = successor(groups, &group, &view.borrow());
-            if let Some(to) = to {
-                return group
-                    .transfer_leadership(to, PAUSE_MAX, TransferMode::Forced)
-                    .await
-                    .err();
-            }
-            tokio::time::sleep(SETTLED_POLL_INTERVAL).await;
+        let mut to = wait_for_successor(groups, &group, view).await?;
+        if group.has_fires() && !group.hand_over_attempts(to, HandoverStep::Ask).await {
+            end_fires(&group, patience).await;
+            to = wait_for_successor(groups, &group, view).await?;
         }
-        None
+        let transfer = group.transfer_leadership(to, PAUSE_MAX, TransferMode::Forced);
+        transfer.await.err()
     });
     let Ok(ended) = timeout(longest, join_all(handed_over)).await else {
         tracing::warn!(
@@ -123,6 +131,25 @@ pub async fn hand_everything_over(groups: &Groups, view: &watch::Receiver<Arc<Cl
         let groups = 1 + failed.count();
         tracing::warn!(groups, %error, "leadership was not transferred: the other nodes will elect leaders after this node stops");
     }
+}
+
+/// A node that can lead the group. If none can yet, but one will soon, it is waited for.
+async fn wait_for_successor(
+    groups: &Groups,
+    group: &Group,
+    view: &watch::Receiver<Arc<ClusterView>>,
+) -> Option<NodeId> {
+    let found = async {
+        while has_successor(groups, group, &view.borrow()) {
+            let to = successor(groups, group, &view.borrow());
+            if to.is_some() {
+                return to;
+            }
+            tokio::time::sleep(SETTLED_POLL_INTERVAL).await;
+        }
+        None
+    };
+    timeout(CATCH_UP_MAX, found).await.ok()?
 }
 
 /// Waits for the outcomes of the callbacks in flight, at most for `patience`. Most of this time the group continues to fire, so that

@@ -3,18 +3,6 @@
 //! Their confirmations still count for operations that have already begun. But a new fire that needs their vote may
 //! never get its outcome recorded. For example, when a cluster is stopped node by node, the last node would call
 //! targets and could not record the outcomes. `cluster.rs` reports the departures, and `group.rs` asks about them.
-//!
-//! Only a leader can record outcomes, so a stopping node waits for its callbacks in flight before transferring
-//! leadership. It keeps running tasks meanwhile, so one slow target does not delay the group. In the last third of the
-//! wait, it claims no more at-most-once runs.
-//!
-//! Cost: Callbacks started during the wait get one more second. Slower ones are repeated.
-//!
-//! Rejected:
-//!
-//! - Handing over first: every planned restart would repeat slow callbacks.
-//! - Forwarding outcomes to the new leader: a group must refuse outcomes of an earlier generation, because that rule
-//!   keeps two leaders apart.
 
 use std::time::Duration;
 

@@ -55,6 +55,8 @@ pub(super) struct Shared {
     pub led_begun: Notify,
     /// The nodes that will stop soon.
     pub departing: Departing,
+    /// Where a transfer of leadership asks for its attempts in flight to be handed over.
+    pub handovers: std::sync::OnceLock<tokio::sync::mpsc::Sender<crate::raft::HandoverRequest>>,
     /// The verifications that should not wait for their turn.
     pub demand: VerifyQueue,
     /// One for each pace: a check holds it for one step.

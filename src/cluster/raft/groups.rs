@@ -83,6 +83,7 @@ impl Groups {
             led_changed: Arc::default(),
             led_begun: tokio::sync::Notify::new(),
             departing: Departing::default(),
+            handovers: std::sync::OnceLock::new(),
             demand: VerifyQueue::default(),
             check_turns: Default::default(),
         });

@@ -3,6 +3,7 @@
 
 use std::fmt::Debug;
 
+use crate::raft::handover::AttemptHolder;
 use xcron_core::apply::{Changes, GroupState};
 use xcron_types::id::{GroupId, TaskKey};
 
@@ -22,6 +23,11 @@ pub trait AppliedHook: Debug + Send + Sync + 'static {
     }
 
     fn lift(&self, _group: GroupId, _generation: u64, _key: TaskKey) {}
+
+    /// `None` if this node cannot wait for the attempts of a former leader.
+    fn attempt_holder(&self) -> Option<&dyn AttemptHolder> {
+        None
+    }
 }
 
 /// The attempts that may have been sent, but are not recorded in the task's stored state.

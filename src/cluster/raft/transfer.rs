@@ -1,9 +1,9 @@
 //! Transfers the leadership of a group to another replica on purpose.
 //!
-//! A transfer waits for callbacks in flight, because the next leader would repeat them. The group pauses for at most
-//! 0.8 s. If callbacks are still in flight then, a transfer for rebalancing is tried again later. A draining node
-//! hands over regardless after the callback timeout, or a minute at most. Hanging targets can postpone a rebalance
-//! indefinitely.
+//! Callbacks in flight are handed over (`fire/handover.rs`), so the group pauses for only a tenth of a second.
+//!
+//! If the successor cannot take them, the transfer waits for them instead, because the successor would repeat them.
+//! [`TransferMode`] says what happens if they do not end in time.
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -11,13 +11,17 @@ use std::time::Duration;
 use crate::raft::error::ChangeError;
 use crate::raft::fires::FireGuard;
 use crate::raft::group::Group;
+use crate::raft::handover::HandoverStep;
 use xcron_types::id::NodeId;
 
 /// How long one try of a planned transfer waits until no callback is in flight. It is short because the plan may name
 /// another node by the next try.
 pub const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What to do when callbacks in flight do not end in time.
+/// How long a transfer waits for quick callbacks to end, before it hands the others over.
+const QUICK_CALLBACKS: Duration = Duration::from_millis(100);
+
+/// What to do when callbacks in flight can neither be handed over nor end in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransferMode {
     /// Leadership stays here. The transfer was only an improvement.
@@ -65,7 +69,7 @@ impl Group {
     }
 
     /// Completes when all fires have ended that were running at this call. The group continues to fire.
-    pub(crate) async fn fires_settled(&self) {
+    pub async fn fires_settled(&self) {
         self.0.fires.settled().await;
     }
 
@@ -76,8 +80,8 @@ impl Group {
         self.0.claims.none().await;
     }
 
-    /// Transfers leadership to a voter that is caught up. First this node starts no new attempts, and waits at most for
-    /// `drain_timeout` for the outcomes of those in flight, so that the new leader does not repeat them. Then it stops
+    /// Transfers leadership to a voter that is caught up. First this node starts no new attempts, and hands over those in
+    /// flight, or else waits at most `drain_timeout` for their outcomes. Then it stops
     /// acting for the group, because the election of the other replica does not wait for the lease. If the other
     /// replica does not take over, this node ends its own term, because the request may still arrive.
     ///
@@ -88,6 +92,38 @@ impl Group {
         drain_timeout: Duration,
         mode: TransferMode,
     ) -> Result<(), ChangeError> {
+        let _pause = if self.has_fires() && self.hand_over_attempts(to, HandoverStep::Ask).await {
+            self.pause_and_hand_over(to, mode).await?
+        } else {
+            self.pause_without_fires(drain_timeout, mode).await?
+        };
+
+        match self.with(|replica| replica.begin_transfer(to))?.await {
+            Ok(()) => Err(ChangeError(format!("node {to:016x} did not take over in time"))),
+            Err(_term_ended) => Ok(()),
+        }
+    }
+
+    /// Pauses the group, and has the node `to` hold the tasks whose attempts do not end at once.
+    async fn pause_and_hand_over(&self, to: NodeId, mode: TransferMode) -> Result<PauseGuard<'_>, ChangeError> {
+        let pause = PauseGuard::begin(self);
+        #[cfg(feature = "testing")]
+        crate::raft::transfer_log::note_pause(self.id());
+
+        let have_ended = tokio::time::timeout(QUICK_CALLBACKS, self.0.fires.none()).await.is_ok();
+        if have_ended || self.hand_over_attempts(to, HandoverStep::HandOver).await || mode == TransferMode::Forced {
+            Ok(pause)
+        } else {
+            Err(in_flight())
+        }
+    }
+
+    /// Pauses the group at a moment without callbacks in flight.
+    async fn pause_without_fires(
+        &self,
+        drain_timeout: Duration,
+        mode: TransferMode,
+    ) -> Result<PauseGuard<'_>, ChangeError> {
         if mode == TransferMode::Planned {
             let moment = tokio::time::timeout(DRAIN_TIMEOUT, self.0.fires.none()).await;
             moment.map_err(|_| in_flight())?;
@@ -97,16 +133,13 @@ impl Group {
             let settled = tokio::time::timeout(drain_timeout, self.fires_settled()).await;
             settled.map_err(|_| in_flight())?;
         }
-        let _pause = PauseGuard::begin(self);
+        let pause = PauseGuard::begin(self);
         #[cfg(feature = "testing")]
         crate::raft::transfer_log::note_pause(self.id());
         if tokio::time::timeout(drain_timeout, self.0.fires.none()).await.is_err() && mode != TransferMode::Forced {
             return Err(in_flight());
         }
-        match self.with(|replica| replica.begin_transfer(to))?.await {
-            Ok(()) => Err(ChangeError(format!("node {to:016x} did not take over in time"))),
-            Err(_term_ended) => Ok(()),
-        }
+        Ok(pause)
     }
 
     /// Begins a new leadership on this node, at a moment without callbacks in flight, which it would have to repeat.

@@ -19,6 +19,7 @@ pub(super) const FEATURES: &[&[Handler]] = &[
     details::requests::HANDLERS,
     directory::requests::HANDLERS,
     flows::requests::HANDLERS,
+    crate::router::handover::HANDLERS,
     crate::router::health::HANDLERS,
     jobs::requests::HANDLERS,
     crate::router::periods::HANDLERS,

@@ -110,7 +110,9 @@ impl Outcome {
 
     /// Whether its job may have done its work, or still be doing it.
     pub fn is_in_doubt(&self) -> bool {
-        self.has_reported_doubt || matches!(self.reason, Reason::HeartbeatLost | Reason::Restored)
+        self.has_reported_doubt
+            || self.reason.is_incomplete_success()
+            || matches!(self.reason, Reason::HeartbeatLost | Reason::Restored)
     }
 
     /// Whether it stands for the open failures that were too old or too many to keep.

@@ -4,6 +4,7 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use self::slow::SLOW_AFTER;
 use crate::dispatch::attempt_report::{AttemptReport, Blocked, NextStep, Requeue};
 use crate::dispatch::loaded_task::{AttemptOutcome, LoadedTask};
 use crate::dispatch::read::Step;
@@ -16,6 +17,10 @@ use xcron_core::reason::{NoAnswer, Reason};
 use xcron_core::retry::TargetAnswer;
 use xcron_outbound::deliver::{Attempt, Delivered, Exchanged, Extras, Learned, LocalLimit, MaySend};
 use xcron_types::limits::LIVE_FIRES_MAX;
+
+mod slow;
+
+pub(super) use self::slow::RequestRuns;
 
 /// How often a leader that has claimed a fire checks whether it may make the attempt.
 const CLAIMED_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -108,6 +113,8 @@ impl Dispatcher {
         if !task.at_most_once {
             return Ok(now_ms);
         }
+        let window = self.0.parts.windows.of(fire.group);
+        window.with(|window| window.note_claim(&fire.ticket()));
         if !self.claim(group, fire, &task.state, attempt, now_ms).await {
             return Err(NextStep::Requeue);
         }
@@ -208,8 +215,12 @@ impl Dispatcher {
                 request.needs_own_connection = task.at_most_once;
             }
 
+            let runs = RequestRuns {
+                permit_holder: fire,
+                batched: &[],
+            };
             let ((delivered, captured), mut learned) =
-                self.deliver(fire, (task, attempt), request, extras, may_send).await;
+                self.deliver(runs, (task, attempt), request, extras, may_send).await;
             match delivered {
                 Delivered::Ended { .. } if learned.is_busy => {
                     Box::pin(self.slow_down(fire, began)).await;
@@ -288,17 +299,29 @@ impl Dispatcher {
     /// Sends the request. After a while, a missing port or route counts as a failure of the target.
     pub(super) async fn deliver(
         &self,
-        fire: Queued,
+        runs: RequestRuns<'_>,
         (task, attempt): (&LoadedTask, DueAttempt),
         request: Attempt,
         extras: Extras,
         may_send: MaySend,
     ) -> (Exchanged, Learned) {
         let (parts, now_ms) = (&self.0.parts, request.now_ms);
+        let fire = runs.permit_holder;
         self.0.recorder.lock().begin(now_ms, fire.target, || task.flow_key());
         self.0.calling.fetch_add(1, Ordering::SeqCst);
         let pacing = self.pacing(fire.target, task);
-        let ((delivered, captured), learned) = parts.deliver.attempt_paced(request, extras, may_send, pacing).await;
+        let path = task.path(fire.is_result);
+        let body_bytes = request.body.len();
+
+        let mut attempting = parts.deliver.attempt_paced(request, extras, may_send, pacing);
+        let is_path_slow = self.0.queues.lock().is_path_slow(fire.target, path);
+        let ((delivered, captured), learned) =
+            if !is_path_slow && let Ok(ended) = tokio::time::timeout(SLOW_AFTER, &mut attempting).await {
+                ended
+            } else {
+                Box::pin(self.finish_slow_request(runs, path, body_bytes, attempting)).await
+            };
+
         self.0.calling.fetch_sub(1, Ordering::SeqCst);
         self.note_reachability(task, delivered);
         let waited_ms =

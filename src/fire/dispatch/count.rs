@@ -9,9 +9,10 @@ use crate::metrics::AnswerClass;
 use crate::queues::{LoadSignal, Reaction};
 use crate::speeds::Responded;
 use xcron_core::due::DueAttempt;
-use xcron_core::reason::{NoAnswer, Reason};
+use xcron_core::reason::{Cause, NoAnswer, Reason};
 use xcron_core::retry::TargetAnswer;
 use xcron_core::target::Target;
+use xcron_core::task::Trigger;
 use xcron_outbound::deliver::Learned;
 
 impl Dispatcher {
@@ -31,9 +32,16 @@ impl Dispatcher {
             .metrics
             .callback
             .observe(took.saturating_sub(learned.waited));
+        let path = task.path(attempt.fire.trigger == Trigger::Result);
         let mut queues = self.0.queues.lock();
+        if !matches!(answer, TargetAnswer::None { .. }) {
+            queues.note_response_on(target, path, began);
+        }
+        let does_only_path_hang =
+            answer.reason() == Reason::None(NoAnswer::Timeout) && queues.does_other_path_respond(target, path, began);
         // After a busy response, `slow_down` lowers the flow's limit instead of its breaker.
         if !learned.is_busy
+            && !does_only_path_hang
             && let Some(reaction) = reaction(&answer, attempt.attempt)
         {
             queues.record_reaction(target, reaction, began);
@@ -108,6 +116,7 @@ fn reaction(answer: &TargetAnswer, attempt: u16) -> Option<Reaction> {
     match answer {
         TargetAnswer::Status { code: 429 | 503, .. } => Some(Reaction::TooMuch),
         TargetAnswer::Status { .. } | TargetAnswer::Rejected { .. } => Some(Reaction::Answer),
+        TargetAnswer::None { .. } if answer.reason().is_incomplete_success() => None,
         TargetAnswer::None { kind: Timeout } if attempt > 1 => Some(Reaction::RetryTimeout),
         TargetAnswer::None {
             kind: Dns | Refused | Unreachable | Tls | ConnectTimeout | Connect | Timeout | NoAnswer::Caused(_),
@@ -137,6 +146,8 @@ fn class(answer: &TargetAnswer) -> AnswerClass {
     match answer {
         TargetAnswer::Status { code, .. } | TargetAnswer::Rejected { code, .. } => AnswerClass::of_status(*code),
         TargetAnswer::None { kind } => match kind {
+            NoAnswer::Timeout | NoAnswer::Caused(Cause::ResponseUnfinished) => AnswerClass::Timeout,
+            NoAnswer::Reset | NoAnswer::Caused(Cause::ResponseBroken) => AnswerClass::Reset,
             NoAnswer::Dns
             | NoAnswer::Refused
             | NoAnswer::Unreachable
@@ -144,8 +155,6 @@ fn class(answer: &TargetAnswer) -> AnswerClass {
             | NoAnswer::Caused(_)
             | NoAnswer::ConnectTimeout
             | NoAnswer::Connect => AnswerClass::Connect,
-            NoAnswer::Timeout => AnswerClass::Timeout,
-            NoAnswer::Reset => AnswerClass::Reset,
             NoAnswer::BadUrl | NoAnswer::BadAnswer | NoAnswer::Other | NoAnswer::NotAllowed => AnswerClass::Other,
         },
     }

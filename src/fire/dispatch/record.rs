@@ -75,6 +75,8 @@ impl Dispatcher {
             _ if task.job.is_some() && is_acceptance(&answer) => AttemptResult::Delivered,
             // The request may have done its work. An attempt that sent no byte may be repeated.
             AttemptResult::Retry { .. } if task.at_most_once && is_sent => AttemptResult::Failed,
+            // The handler has begun its work, and only a person can find out how far it got.
+            AttemptResult::Retry { .. } if answer.reason().is_incomplete_success() => AttemptResult::Failed,
             // It says that nobody wants to be told. The task goes on.
             AttemptResult::Stop if attempt.fire.trigger == Trigger::Result => AttemptResult::Failed,
             AttemptResult::DeliveredLast if attempt.fire.trigger == Trigger::Result => AttemptResult::Delivered,
@@ -84,7 +86,7 @@ impl Dispatcher {
             result,
             is_sent,
             took_ms: Some(ended.took_ms),
-            ..report_of(fire, task, attempt, answer.reason(), at_ms)
+            ..report_of(fire, task, attempt, stored_reason(group, answer.reason()), at_ms)
         };
         let has_failed = matches!(result, AttemptResult::Failed | AttemptResult::Stop) || task.state.has_failures();
         // A task that a 410 has ended waits for a person, even after its failed run was retried.
@@ -324,20 +326,34 @@ impl Dispatcher {
         fire: Queued,
         ops: &EncodedOps,
     ) -> Option<Vec<Reply>> {
+        let windows = &self.0.parts.windows;
+        let still_leads = || windows.of(fire.group).with(|window| window.generation()) == Some(fire.generation);
+        let has_handed_over = || windows.handovers.has_handed_over(fire.group, fire.generation);
+
         loop {
+            if has_handed_over() && !still_leads() {
+                return Box::pin(windows.handovers.forward(fire.group, ops)).await;
+            }
             match group.propose_all_waiting(ops.clone()).await {
                 Ok(replies) => return Some(replies),
                 Err(error @ (ProposeError::NotLeader | ProposeError::Unknown | ProposeError::Overloaded)) => {
                     tracing::debug!(task = ?fire.key, %error, "failed to record a claim or an outcome");
                 }
             }
-            let leads = self.0.parts.windows.of(fire.group).with(|window| window.generation());
-            if leads != Some(fire.generation) {
+            if !still_leads() && !has_handed_over() {
                 return None;
             }
             tokio::time::sleep(PROPOSE_AGAIN_DELAY).await;
         }
     }
+}
+
+/// Leaves out a cause that puts the run in doubt until every replica knows it, because it changes how the outcome applies.
+fn stored_reason(group: &Group, reason: Reason) -> Reason {
+    if reason.is_incomplete_success() && !xcron_core::history::is_upgraded(group.store().as_ref()).unwrap_or(false) {
+        return reason.without_cause();
+    }
+    reason
 }
 
 /// Whether this answer accepts a job, if the task has `completion`.

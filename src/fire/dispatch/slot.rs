@@ -47,6 +47,11 @@ impl Dispatcher {
             return None;
         };
         let mut task = self.load_task(&active.group, fire);
+        if matches!(&task, Ok(Some(task)) if self.set_aside_if_blocked(waiting, task)) {
+            self.deactivate(active);
+            return None;
+        }
+
         let others = match &mut task {
             Ok(Some(first)) if first.batch_max.is_some() => self.take_batch_candidates(fire, first, 1),
             Ok(Some(first)) => self.open_offered_batch(waiting, first),

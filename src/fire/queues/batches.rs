@@ -20,18 +20,20 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             queue.has_batches = true;
 
             let mut skipped = Vec::new();
-            while taken.len() < limit && skipped.len() < SKIPPED_MAX {
-                let Some(item) = queue.waiting.pop_front() else { break };
-                if may_join(&item) {
-                    taken.push(item);
-                } else {
-                    skipped.push(item);
+            for waiting in queue.slow.aside_mut().chain([&mut queue.waiting]) {
+                while taken.len() < limit && skipped.len() < SKIPPED_MAX {
+                    let Some(item) = waiting.pop_front() else { break };
+                    if may_join(&item) {
+                        taken.push(item);
+                    } else {
+                        skipped.push(item);
+                    }
                 }
-            }
 
-            // The skipped items keep their order at the front of the queue.
-            for item in skipped.into_iter().rev() {
-                queue.waiting.push_front(item);
+                // The skipped items keep their order at the front of their queue.
+                while let Some(item) = skipped.pop() {
+                    waiting.push_front(item);
+                }
             }
         });
 

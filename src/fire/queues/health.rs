@@ -14,7 +14,7 @@ const HUNG_WEIGHT: u32 = 8;
 const HUNG_ERRATIC: u32 = SILENCES * HUNG_WEIGHT;
 pub(super) const HUNG_MAX: u32 = 8 * HUNG_WEIGHT;
 /// Requests that an answer lets begin while permits are scarce. With two, a target doubles its requests in each round trip.
-const CREDIT: u8 = 2;
+pub(super) const CREDIT: u8 = 2;
 
 /// What the end of an attempt tells about its target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -121,9 +121,12 @@ impl HeldPermits {
 pub(super) struct QueuePosition {
     pub(super) health: Health,
     pub(super) permits: usize,
+    /// The permits that decide the flow's rank: without those of slow paths, which must not hold up its other paths.
+    pub(super) quick_permits: usize,
     pub(super) turn: u64,
     pub(super) wants_permit: bool,
-    /// Whether the flow may use reserved permits, because it holds none or has just received a response.
+    /// Whether the flow may use reserved permits, because it has no request except on slow paths, or has just
+    /// received a response.
     pub(super) has_priority: bool,
 }
 
@@ -142,7 +145,7 @@ impl QueuePosition {
 
     fn waiter<K>(self, flow: K) -> Waiter<K> {
         Waiter {
-            permits: self.permits,
+            permits: self.quick_permits,
             turn: self.turn,
             key: flow,
         }
@@ -178,6 +181,11 @@ impl<K> Default for Share<K> {
 impl<K: Copy + Ord + Hash> Share<K> {
     pub(super) fn permits(&self) -> usize {
         self.permits.total()
+    }
+
+    /// Whether the namespace holds half of what it may, given `free` permits on the node.
+    pub(super) fn is_scarce(&self, free: usize) -> bool {
+        2 * self.permits() >= self.namespace_permits_max(free)
     }
 
     pub(super) fn wants_permit(&self) -> bool {

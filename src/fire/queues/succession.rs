@@ -62,7 +62,7 @@ impl<K: Copy + Ord + Hash> Space<K> {
 
 impl<K, T> FlowQueue<K, T> {
     fn is_responsive_and_at_limit(&self) -> bool {
-        self.record.health() == Health::Answers && self.in_flight == self.allowed()
+        self.record.health() == Health::Answers && self.in_flight == self.allowed() && self.slow.is_empty()
     }
 
     /// Updates the flow's rank in fair sharing after one item has replaced another. The flow must have no limiter.

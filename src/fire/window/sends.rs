@@ -75,6 +75,33 @@ impl Window {
         may_send
     }
 
+    /// Whether a request of this ticket has passed its pre-send check.
+    pub(crate) fn is_sent(&self, ticket: &Ticket) -> bool {
+        self.busy
+            .get(&ticket.work)
+            .is_some_and(|busy| busy.sent_due_ms.is_some())
+    }
+
+    /// Notes that the ticket claims an at-most-once run, whose outcome a later leader must wait for.
+    pub(crate) fn note_claim(&mut self, ticket: &Ticket) {
+        if let Some(busy) = self.busy.get_mut(&ticket.work) {
+            busy.owes_outcome = true;
+        }
+    }
+
+    /// The tickets whose outcomes a later leader must wait for, because their requests may have been sent or claimed.
+    pub(crate) fn open_attempts(&self) -> Vec<Ticket> {
+        let begun = self.busy.values().filter(|busy| busy.phase == Phase::Begun);
+        let open = begun.filter(|busy| busy.owes_outcome || busy.sent_due_ms.is_some());
+        open.map(|busy| busy.ticket).collect()
+    }
+
+    /// The ticket under which an attempt of `work` is being made or reported.
+    pub(crate) fn begun_ticket(&self, work: Work) -> Option<Ticket> {
+        let busy = self.busy.get(&work)?;
+        (busy.phase == Phase::Begun).then_some(busy.ticket)
+    }
+
     /// Undoes [`Self::begin`] and [`Self::pass`] for a request that a busy receiver has declined. Returns when the task
     /// became due, or `None` if the ticket may not start again.
     pub(crate) fn queue_again(&mut self, ticket: &Ticket) -> Option<u64> {

@@ -1,6 +1,7 @@
 //! Reads response bodies within size and time limits, and converts them to UTF-8.
 
 use std::pin::Pin;
+use std::time::Duration;
 
 use bytes::Bytes;
 use encoding_rs::Encoding;
@@ -9,8 +10,17 @@ use http::{HeaderMap, Response};
 use http_body_util::BodyExt;
 use hyper::body::Body;
 use tokio::time::Sleep;
+use xcron_core::reason::Cause;
 use xcron_core::task::BodyFault;
-use xcron_types::limits::ANSWER_BYTES_MAX;
+
+/// Discarding a body pauses after each so many bytes, so that an endless one takes little of the node's time.
+const DISCARDED_BYTES_PER_PAUSE: usize = 128 << 10;
+const DISCARD_PAUSE: Duration = Duration::from_millis(10);
+/// A shorter chunk counts as this many bytes, because it costs as much.
+const CHUNK_COST_MIN: usize = 128;
+
+/// `Ok` if a body was read to its end, and otherwise why it was not.
+pub(super) type BodyEnd = Result<(), Cause>;
 
 pub(super) struct ReadBody {
     pub(super) bytes: Vec<u8>,
@@ -18,6 +28,8 @@ pub(super) struct ReadBody {
     pub(super) read_result: Result<(), BodyFault>,
     /// Whether the `Content-Type` header says that the body is JSON.
     pub(super) claims_json: bool,
+    /// How the body has ended, or `None` if reading stopped at the size limit.
+    end: Option<BodyEnd>,
 }
 
 impl ReadBody {
@@ -29,10 +41,14 @@ impl ReadBody {
         deadline: Pin<&mut Sleep>,
     ) -> Self {
         let mut bytes = Vec::new();
-        let mut read_result = tokio::select! {
+        let (mut read_result, end) = tokio::select! {
             biased;
-            read_result = read_into(&mut bytes, response.body_mut(), bytes_max) => read_result,
-            () = deadline => Err(BodyFault::Incomplete),
+            read_result = read_into(&mut bytes, response.body_mut(), bytes_max) => match read_result {
+                Ok(()) => (read_result, Some(Ok(()))),
+                Err(BodyFault::TooLarge) => (read_result, None),
+                Err(_) => (read_result, Some(Err(Cause::ResponseBroken))),
+            },
+            () = deadline => (Err(BodyFault::Incomplete), Some(Err(Cause::ResponseUnfinished))),
         };
 
         // Discard a compressed body: secrets in it cannot be redacted, and the request asked for no compression.
@@ -50,12 +66,16 @@ impl ReadBody {
             bytes: in_utf8(bytes, charset_of(&content_type), is_whole),
             read_result,
             claims_json: is_json_type(&content_type),
+            end,
         }
     }
 
-    /// Whether reading stopped at the size limit, before the end of the body.
-    pub(super) fn has_unread_rest(&self) -> bool {
-        self.read_result == Err(BodyFault::TooLarge)
+    /// Discards whatever is left of the body in `rest`, and returns how the body has ended.
+    pub(super) async fn finish(&self, rest: impl ResponseBody, deadline: Pin<&mut Sleep>) -> BodyEnd {
+        match self.end {
+            Some(end) => end,
+            None => discard(rest, deadline).await,
+        }
     }
 }
 
@@ -125,15 +145,25 @@ async fn next_chunk<B: ResponseBody>(body: &mut B) -> Result<Option<Bytes>, B::E
     Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
 }
 
-/// Reads a body of up to `ANSWER_BYTES_MAX`, so that the connection can be used again. With a longer body the connection is
-/// closed. The timeout of the attempt includes this.
-pub(super) async fn read_and_drop(mut body: impl ResponseBody) {
-    let mut room = ANSWER_BYTES_MAX;
-    while let Ok(Some(chunk)) = next_chunk(&mut body).await {
-        room = room.saturating_sub(chunk.len());
-        if room == 0 {
-            return;
+/// Reads a body to its end or until `deadline`, and keeps nothing. Hanging up earlier would abort a handler that prints
+/// as it works.
+pub(super) async fn discard(mut body: impl ResponseBody, deadline: Pin<&mut Sleep>) -> BodyEnd {
+    let read_all = async {
+        let mut bytes_since_pause = 0;
+        while let Some(chunk) = next_chunk(&mut body).await.map_err(|_| Cause::ResponseBroken)? {
+            bytes_since_pause += chunk.len().max(CHUNK_COST_MIN);
+            if bytes_since_pause >= DISCARDED_BYTES_PER_PAUSE {
+                bytes_since_pause = 0;
+                tokio::time::sleep(DISCARD_PAUSE).await;
+            }
         }
+        Ok(())
+    };
+
+    tokio::select! {
+        biased;
+        end = read_all => end,
+        () = deadline => Err(Cause::ResponseUnfinished),
     }
 }
 

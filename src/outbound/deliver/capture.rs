@@ -9,9 +9,10 @@ use http::{HeaderValue, Response};
 use tokio::time::Sleep;
 
 use crate::deliver::answer::asks_for_capture;
-use crate::deliver::body::{ReadBody, ResponseBody, read_and_drop};
+use crate::deliver::body::{BodyEnd, ReadBody, ResponseBody};
 use crate::deliver::redact::Secrets;
 use xcron_core::batch;
+use xcron_core::reason::NoAnswer;
 use xcron_core::retry::TargetAnswer;
 use xcron_core::task::{BodyFault, Callback, Captured, Success, SuccessIf, Trigger, secret};
 use xcron_types::id::FireId;
@@ -132,10 +133,18 @@ impl Reading {
         self.keeps_response(response, false) || self.condition(status).is_some() || self.batch.is_some()
     }
 
+    /// The attempt's result if its body has ended in a way that overrules its `status`. A success must arrive whole,
+    /// because the handler may have died halfway. An accepted job reports its own result.
+    pub(super) fn incomplete_success(&self, status: u16, end: BodyEnd) -> Option<TargetAnswer> {
+        let cause = end.err()?;
+        let kind = NoAnswer::Caused(cause);
+        (self.success.includes(status) && !self.accepts_job(status)).then_some(TargetAnswer::None { kind })
+    }
+
     /// Reads the response's body until `deadline`, and returns the attempt's final result, with a redacted copy of the
     /// response if the task's history keeps one.
     ///
-    /// The result is `result_by_status`, unless the body fails the task's `success_if` condition. A batch request
+    /// The result is `result_by_status`, unless the body is incomplete or fails `success_if`. A batch request
     /// carries several runs, and those that failed are recorded in `self.batch`.
     pub(super) async fn read(
         &self,
@@ -144,10 +153,19 @@ impl Reading {
         secrets: &Secrets,
         mut deadline: Pin<&mut Sleep>,
     ) -> (TargetAnswer, Option<Box<Captured>>) {
-        let condition = self.condition(response.status().as_u16());
+        let status = response.status().as_u16();
+        let condition = self.condition(status);
         let needs_whole_body = condition.is_some() || self.batch.is_some();
         let bytes_max = bytes_to_read(needs_whole_body, secrets);
         let body = ReadBody::of(&mut response, bytes_max, deadline.as_mut()).await;
+
+        let end = body.finish(response.body_mut(), deadline).await;
+        if let Some(answer) = self.incomplete_success(status, end) {
+            return (
+                answer,
+                self.copy_if_kept(&response, &body, Some(BodyFault::Incomplete), secrets),
+            );
+        }
 
         if let Some(batch) = &self.batch {
             batch.record_failed_runs(&body);
@@ -155,12 +173,6 @@ impl Reading {
 
         let rejection = condition.and_then(|condition| reason_to_reject(condition, &body));
         let captured = self.copy_if_kept(&response, &body, rejection, secrets);
-
-        // Drain only a body whose start was read for the history. A body that was needed whole has an unread rest only
-        // if it exceeds the size limit.
-        if !needs_whole_body && body.has_unread_rest() {
-            drain_to_reuse_connection(response.into_body(), deadline).await;
-        }
 
         match rejection {
             Some(_) => (result_by_status.rejected(), captured),
@@ -224,15 +236,6 @@ fn bytes_to_read(needs_whole_body: bool, secrets: &Secrets) -> usize {
 
     // Read more than the history keeps, so that a secret that crosses the cut is still recognised and redacted.
     ANSWER_BYTES_MAX.min(CAPTURED_BYTES_MAX + secrets.lookahead_bytes())
-}
-
-/// Discards the rest of a body, so that its connection can serve another request. Gives up at `deadline`.
-async fn drain_to_reuse_connection(body: impl ResponseBody, deadline: Pin<&mut Sleep>) {
-    tokio::select! {
-        biased;
-        () = read_and_drop(body) => {}
-        () = deadline => {}
-    }
 }
 
 /// Returns why `body` fails the task's `success_if` condition, or `None` if it passes. An incomplete body always fails.

@@ -3,6 +3,7 @@
 use super::hostile_target::HostileTarget;
 use super::tests::{attempt, made, patient, resolving, status};
 use super::*;
+use xcron_core::reason::{Cause, NoAnswer};
 use xcron_core::task::{BodyFault, SuccessIf};
 use xcron_types::limits::{ANSWER_BYTES_MAX, CAPTURED_BYTES_MAX};
 use xcron_types::task::Capture;
@@ -160,7 +161,6 @@ async fn a_body_that_does_not_meet_the_condition_is_rejected_with_its_cause() {
         ("200 OK", padded(ANSWER_BYTES_MAX + 1), Some(BodyFault::TooLarge)),
         ("200 OK", r#"{"code":500}"#.to_owned(), Some(BodyFault::OtherValue)),
         ("200 OK", String::new(), Some(BodyFault::NotJson)),
-        ("200 OK\r\ncontent-length: 11", padded(10), Some(BodyFault::Incomplete)),
         (
             "200 OK\r\ncontent-encoding: GZIP",
             padded(10),
@@ -198,21 +198,70 @@ async fn nothing_is_kept_of_a_compressed_body() {
     assert_eq!(parts(captured), (String::new(), true, None));
 }
 
+fn incomplete(cause: Cause) -> TargetAnswer {
+    TargetAnswer::None {
+        kind: NoAnswer::Caused(cause),
+    }
+}
+
+/// One of each way to read a body: discarding it, capturing its start, and checking it.
+fn readings() -> [Extras; 3] {
+    [
+        keeping(Capture::Failures),
+        keeping(Capture::Always),
+        checking(Capture::Failures),
+    ]
+}
+
 #[tokio::test]
-async fn a_body_without_end_is_cut_by_its_size_or_the_timeout() {
+async fn a_success_that_never_ends_is_incomplete() {
     let target = HostileTarget::start().await;
-    for (path, timeout_ms, rejection) in [
-        ("/endless", 0, BodyFault::TooLarge),
-        ("/drip-body", 3_000, BodyFault::Incomplete),
-    ] {
+    let cases = ["/endless", "/drip-body"].map(|path| readings().map(|extras| (path, extras)));
+    let calls = cases.into_iter().flatten().map(async |(path, extras)| {
         let attempt = Attempt {
-            timeout_ms,
+            timeout_ms: 3_000,
             ..attempt(target.url(path))
         };
-        let (body, is_truncated, found) = parts(exchanged(&patient(), attempt, checking(Capture::Always)).await.1);
-        assert!(body.starts_with('x') && body.len() <= CAPTURED_BYTES_MAX && is_truncated);
-        assert_eq!(found, Some(rejection));
+        let (answer, captured) = exchanged(&patient(), attempt, extras).await;
+        assert_eq!(answer, incomplete(Cause::ResponseUnfinished), "{path}");
+        assert!(captured.is_some(), "{path}");
+    });
+    futures_util::future::join_all(calls).await;
+
+    // Each of the three endless responses offers 1 GiB, as fast as it is read.
+    assert!(target.body_bytes() < 256 << 20, "{} bytes", target.body_bytes());
+}
+
+#[tokio::test]
+async fn a_success_that_breaks_off_is_incomplete() {
+    let target = HostileTarget::start().await;
+    for path in ["/half-body", "/bad-chunks"] {
+        for extras in readings() {
+            let (answer, _) = exchanged(&patient(), attempt(target.url(path)), extras).await;
+            assert_eq!(answer, incomplete(Cause::ResponseBroken), "{path}");
+        }
     }
+}
+
+#[tokio::test]
+async fn a_body_of_any_length_is_read_to_its_end() {
+    let body = vec![b'x'; 2 << 20];
+    for (missing, wanted) in [(0, status(200)), (1, incomplete(Cause::ResponseBroken))] {
+        let head = format!("200 OK\r\ncontent-length: {}", body.len() + missing);
+        for capture in [Capture::Never, Capture::Always] {
+            assert_eq!(said(&head, &body, keeping(capture)).await.0, wanted);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_failure_or_an_accepted_job_counts_whatever_happens_to_the_body() {
+    let mut job = keeping(Capture::Failures);
+    job.reading.is_job = true;
+    assert_eq!(said("202 OK\r\ncontent-length: 9", b"half", job).await.0, status(202));
+
+    let failure = said("500 No\r\ncontent-length: 9", b"half", keeping(Capture::Failures)).await;
+    assert_eq!(failure.0, status(500));
 }
 
 #[tokio::test]

@@ -23,9 +23,13 @@ use crate::deliver::tunnel::Proxy;
 use crate::deliver::{DeliverBuildError, DeliverOptions};
 use crate::target_rules::TargetRules;
 use xcron_core::origin::origin_of;
+use xcron_core::target::DEFAULT_TIMEOUT_MS;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
 use xcron_types::limits::{ANSWER_HEADERS_MAX, CAPTURED_ADDRESSES_MAX};
+
+/// See [`Clients::usual_time`].
+const USUAL_TIME: Duration = Duration::from_secs(10);
 
 /// Clients with the same settings. They share TLS sessions.
 #[derive(Debug)]
@@ -112,8 +116,17 @@ impl Clients {
     }
 
     /// The time of an attempt whose task has none of its own.
-    pub(super) fn attempt_time(&self) -> Duration {
+    pub(super) fn callback_time(&self) -> Duration {
         Duration::from_millis(self.parts.options.timeout_ms)
+    }
+
+    /// The time within which a response is normally expected. The default timeout is much longer only to tolerate slow
+    /// handlers: neither a queue at the receiver nor a service such as a chat should take that long.
+    pub(super) fn usual_time(&self) -> Duration {
+        match self.parts.options.timeout_ms {
+            DEFAULT_TIMEOUT_MS => USUAL_TIME,
+            timeout_ms => Duration::from_millis(timeout_ms),
+        }
     }
 
     pub(super) fn connector(&self) -> &Connector {

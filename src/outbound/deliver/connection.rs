@@ -6,7 +6,7 @@
 //!
 //! xcron writes the request's bytes itself, and httparse reads the response's head and chunk sizes. Our code decides
 //! only where a response ends, and closes the connection in any doubt. The client keeps only the headers that xcron
-//! reads (`deliver/answer.rs::READ_HEADERS`). One response may take 512 KiB on the wire.
+//! reads (`deliver/answer.rs::READ_HEADERS`). A head may take 512 KiB, and a body any size.
 //!
 //! reqwest serves OAuth, chat channels, the watchdog and S3. Through a proxy, the first three use our client too,
 //! because reqwest would give the proxy a host name instead of the address that the node has checked.
@@ -46,6 +46,8 @@ pub(super) struct Connection {
     input: BytesMut,
     /// Bytes read since the last request began.
     read_bytes: usize,
+    /// Bytes read since the last request began or the last part of the body was returned.
+    bytes_without_content: usize,
     decoder: Decoder,
     /// Whether the last request was written completely.
     has_sent_whole_request: bool,
@@ -80,6 +82,7 @@ impl Connection {
             io: TokioIo::new(connector.connect(uri, on_tcp_connected).await?),
             input: BytesMut::new(),
             read_bytes: 0,
+            bytes_without_content: 0,
             decoder: Decoder::default(),
             has_sent_whole_request: true,
             timer: Box::pin(sleep(Duration::ZERO)),
@@ -137,6 +140,7 @@ impl Connection {
         self.timer.as_mut().reset(deadline);
         self.has_sent_whole_request = false;
         self.read_bytes = 0;
+        self.bytes_without_content = 0;
     }
 
     /// Writes the request and reads the response's head at the same time, because a target may respond before it has
@@ -192,16 +196,21 @@ impl Connection {
     /// Reads more bytes of the response into `input`. If the stream ends before the response is complete, returns an
     /// error.
     fn poll_read(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Failure>> {
-        if self.read_bytes >= ANSWER_WIRE_BYTES_MAX {
+        if self.bytes_without_content >= ANSWER_WIRE_BYTES_MAX {
             return Poll::Ready(Err(Failure::new(NoAnswer::BadAnswer, "it is too large")));
         }
 
         self.input.reserve(READ_BYTES);
-        let result = ready!(pin!(self.io.read_buf(&mut self.input)).poll(context));
+        let result = match ready!(pin!(self.io.read_buf(&mut self.input)).poll(context)) {
+            // Many TLS servers close a connection without announcing it. The decoder knows whether that cuts anything off.
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(0),
+            other => other,
+        };
         // The request may already have reached the target, which affects how an error is classified.
         let is_request_sent = true;
         let length = result.map_err(|error| Failure::of(&error, is_request_sent))?;
-        self.read_bytes += length;
+        self.read_bytes = self.read_bytes.saturating_add(length);
+        self.bytes_without_content += length;
 
         // The target has closed the connection. That is also the normal end of a body without a declared length.
         if length == 0 {
@@ -235,6 +244,7 @@ impl Body for Connection {
         loop {
             let data = this.decoder.decode_body(&mut this.input).map_err(Failure::from)?;
             if data.is_some() || this.decoder.is_done() {
+                this.bytes_without_content = 0;
                 return Poll::Ready(data.map(|data| Ok(Frame::data(data))));
             }
             ready!(this.poll_read(context))?;

@@ -23,11 +23,14 @@ use crate::deliver::race::race;
 use crate::deliver::tunnel::{Opened, Proxy, Stream};
 use xcron_core::reason::{Cause, NoAnswer};
 
-/// Interval of TCP keepalive probes. This and the two TCP settings below match reqwest's defaults.
-const KEEPALIVE: Duration = Duration::from_secs(15);
+/// Silence before the first TCP keepalive probe, and between two probes. The kernel of a live machine acknowledges them
+/// however long its handler takes.
+const KEEPALIVE: Duration = Duration::from_secs(3);
+/// A connection fails after so many probes without a reply, 12 s after the machine's last packet.
 const KEEPALIVE_PROBES: u32 = 3;
+/// The same limit for a request that the machine has not acknowledged, because no probes are sent meanwhile.
 #[cfg(target_os = "linux")]
-const UNACKNOWLEDGED: Duration = Duration::from_secs(30);
+const UNACKNOWLEDGED: Duration = Duration::from_secs(12);
 
 #[derive(Clone, Debug)]
 pub(super) struct Connector {

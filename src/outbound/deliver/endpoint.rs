@@ -37,7 +37,7 @@ enum QueueDecision {
     WaitForPromisedConnection,
     /// The attempt stays queued, but a later one may still proceed.
     Skip,
-    /// The concurrency limit is reached, so this attempt and all later ones stay queued.
+    /// The concurrency limit is reached, so this attempt stays queued, and so do the later ones for its path.
     LimitReached,
 }
 
@@ -317,7 +317,11 @@ impl Endpoint {
                     index += 1;
                 }
                 QueueDecision::Skip => index += 1,
-                QueueDecision::LimitReached => break,
+                QueueDecision::LimitReached => {
+                    let path = state.waiting[index].request_class.path;
+                    let rest = state.waiting.range(index..);
+                    index += rest.take_while(|waiter| waiter.request_class.path == path).count();
+                }
             }
         }
         ready_waiters

@@ -9,11 +9,19 @@
 //!
 //! For example, nginx takes every connection, so slow start soon stops mattering. If the workers behind it finish 16
 //! requests a second, the load limit goes from 32 requests to 40, which they finish in a quarter of a 10 s timeout.
+//!
+//! *Timeout* here means the one that a task or the node states, and otherwise 10 s. The default of five minutes is for
+//! slow handlers, and is no reason to build a queue of minutes.
+//!
+//! Each path may exceed both bounds up to an equal share of them, so that requests which hang on one path block no
+//! other.
 
 use std::time::Duration;
 
+use crate::deliver::limiter::paths::Paths;
 use crate::deliver::limiter::round::{Round, RoundSummary};
 
+mod paths;
 mod round;
 
 /// The initial and lowest slow-start limit on requests in flight. Fits the shortest listen queue in common
@@ -61,9 +69,11 @@ pub enum Precedence {
 /// The weight and priority of one request under its target's adaptive concurrency limit.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RequestClass {
-    timeout: Duration,
+    pub(super) timeout: Duration,
     weight: u64,
     pub(super) precedence: Precedence,
+    /// The hash of the URL's path.
+    pub(super) path: u64,
 }
 
 impl RequestClass {
@@ -71,6 +81,7 @@ impl RequestClass {
         timeout: Duration::from_secs(10),
         weight: UNIT,
         precedence: Precedence::Normal,
+        path: 0,
     };
 
     /// Computes a request's weight under the target's concurrency limit. A timeout above 10 s tolerates a
@@ -81,7 +92,12 @@ impl RequestClass {
             timeout,
             weight: (UNIT * nodes.max(1) as u64 * 10).div_ceil(timeout.as_secs().max(10)),
             precedence,
+            path: 0,
         }
+    }
+
+    pub(super) fn on_path(self, path: u64) -> Self {
+        Self { path, ..self }
     }
 
     fn permille_of_timeout(self, time: Duration) -> u64 {
@@ -130,6 +146,7 @@ pub(super) struct Limiter {
     load_limit: u64,
     /// The summed weight of the requests in flight.
     load: u64,
+    paths: Paths,
     round: Round,
     /// The target's response time when requests do not queue there, in thousandths of the timeout.
     baseline_time: u64,
@@ -176,6 +193,9 @@ impl Limiter {
     pub(super) fn has_room_after_reserving(&self, request_class: RequestClass, others: u64) -> bool {
         request_class.precedence == Precedence::Exempt
             || self.in_flight + others < self.slow_start_limit && self.fits_load_limit(request_class, others)
+            || self
+                .paths
+                .is_within_share(request_class, others, self.slow_start_limit, self.load_limit)
     }
 
     fn fits_load_limit(&self, request_class: RequestClass, others: u64) -> bool {
@@ -197,6 +217,7 @@ impl Limiter {
             self.in_flight += 1;
             self.admitted_since_idle += 1;
             self.load += request_class.weight;
+            self.paths.add(request_class);
             // The next adjustment of the limit needs the highest load of this measurement round.
             self.round.peak_load = self.round.peak_load.max(self.load);
         }
@@ -297,6 +318,7 @@ impl Limiter {
         self.last_finished_at = now;
         self.in_flight -= 1;
         self.load -= ticket.request_class.weight;
+        self.paths.remove(ticket.request_class);
 
         match outcome {
             Outcome::Response { is_new_connection } => self.record_response(ticket, is_new_connection, now),

@@ -21,7 +21,7 @@ use xcron_core::reason::NoAnswer;
 use xcron_types::limits::CHANNEL_REPLY_BYTES_MAX;
 
 impl HttpDeliver {
-    /// Posts JSON to an alert channel on a new connection, within the callback timeout. Any HTTP status counts as `Ok`.
+    /// Posts JSON to an alert channel on a new connection, within the usual time. Any HTTP status counts as `Ok`.
     pub(crate) async fn post(&self, url: Url, mut headers: HeaderMap, json: Vec<u8>) -> Result<ServiceReply, NotSent> {
         self.ensure_target_allowed(&url)?;
 
@@ -50,7 +50,7 @@ impl HttpDeliver {
         }
     }
 
-    /// Sends a GET on a new connection, and expects a 2xx within the callback timeout. The error text omits the
+    /// Sends a GET on a new connection, and expects a 2xx within the usual time. The error text omits the
     /// URL's path and query, which may contain secrets.
     pub async fn ping(&self, url: Url) -> Result<(), String> {
         self.ensure_target_allowed(&url).map_err(|refusal| refusal.cause)?;

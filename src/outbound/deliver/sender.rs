@@ -14,7 +14,7 @@ use crate::deliver::Learned;
 use crate::deliver::acquire::Acquiring;
 use crate::deliver::ahead::{self, Expected};
 use crate::deliver::answer::{handler_time, is_busy, offered_batch, summary};
-use crate::deliver::body::{ResponseBody, read_and_drop};
+use crate::deliver::body::{ResponseBody, discard};
 use crate::deliver::clients::Clients;
 use crate::deliver::credentials::{Credential, Credentials, Token};
 use crate::deliver::endpoint::{Endpoint, Permit, RequestSlot};
@@ -26,9 +26,10 @@ use crate::deliver::redact::Secrets;
 use crate::deliver::report::Reports;
 use crate::deliver::request::RequestBytes;
 use crate::deliver::site::{Site, path_of};
-use crate::deliver::{Attempt, Delivered, Exchanged, Extras, LocalLimit, MaySend, Pacing};
+use crate::deliver::{Attempt, BusyRule, Delivered, Exchanged, Extras, LocalLimit, MaySend, Pacing};
 use xcron_core::reason::{Cause, NoAnswer};
 use xcron_core::retry::TargetAnswer;
+use xcron_core::target::path_hash;
 use xcron_core::task::{self, Captured};
 use xcron_runtime::secret::ClusterSecret;
 use xcron_types::limits::CAPTURED_BYTES_MAX;
@@ -227,11 +228,12 @@ impl Sender {
         Ok(site)
     }
 
-    /// Returns how long the attempt may take. A timeout of 0 selects the node's default.
-    fn timeout_of(&self, attempt: &Attempt) -> Duration {
+    /// Returns how long the attempt may take, and the time within which the target's queue should let it finish. A
+    /// timeout of 0 selects the node's.
+    fn timeout_and_usual_time(&self, attempt: &Attempt) -> (Duration, Duration) {
         match attempt.timeout_ms {
-            0 => self.clients.attempt_time(),
-            timeout_ms => Duration::from_millis(timeout_ms),
+            0 => (self.clients.callback_time(), self.clients.usual_time()),
+            timeout_ms => (Duration::from_millis(timeout_ms), Duration::from_millis(timeout_ms)),
         }
     }
 
@@ -248,7 +250,7 @@ impl Sender {
         pacing: Pacing,
         progress: &mut Progress,
     ) -> Result<Option<ResponseResult>, Failure> {
-        let attempt_timeout = self.timeout_of(attempt);
+        let (attempt_timeout, usual_time) = self.timeout_and_usual_time(attempt);
         #[expect(clippy::disallowed_methods, reason = "it only sets timers of the runtime")]
         let deadline = Instant::now() + attempt_timeout;
 
@@ -265,7 +267,8 @@ impl Sender {
 
         // The request's weight is how much of the target's concurrency limit it uses. The weight grows with the number
         // of `nodes` that send to the target, and shrinks with a long timeout.
-        let request_class = RequestClass::new(attempt_timeout, pacing.nodes, pacing.precedence);
+        let request_class =
+            RequestClass::new(usual_time, pacing.nodes, pacing.precedence).on_path(path_hash(&attempt.url));
         let mut sending = Sending {
             attempt,
             extras,
@@ -312,7 +315,12 @@ impl Sending<'_> {
         let is_batch = self.extras.reading.batch.is_some();
         if is_batch {
             #[expect(clippy::disallowed_methods, reason = "the deadline is a timer of the runtime")]
-            let time_left = self.deadline.saturating_duration_since(Instant::now());
+            let mut time_left = self.deadline.saturating_duration_since(Instant::now());
+            // Only an offered batch can get a busy response. Nobody has asked for it, so it must not keep one of the
+            // application's workers for minutes.
+            if self.pacing.busy != BusyRule::Never {
+                time_left = time_left.min(self.request_class.timeout);
+            }
             request.header(webhook::TIMEOUT, format!("{:.3}", time_left.as_secs_f64()).as_bytes());
         }
 
@@ -369,6 +377,10 @@ impl Sending<'_> {
                 if was_closed_while_idle(&link, &failure) {
                     progress.record_stale_connection();
                     endpoint.note_broken(&link);
+                }
+                // The target's machine has stopped acknowledging packets, as it does when its listen queue is full.
+                if failure.fault == Fault::Failed(NoAnswer::Timeout) {
+                    permit.finish(Outcome::Timeout);
                 }
                 return Err(failure);
             }
@@ -460,19 +472,28 @@ impl Sending<'_> {
         summary(response, self.attempt.now_ms)
     }
 
-    /// Reads the body until the attempt's deadline: to check or capture it, or else only to keep the connection
-    /// reusable.
+    /// Reads the body to its end or until the attempt's deadline, and checks or captures it if the task asks for that.
     async fn read_body(&self, response: Response<impl ResponseBody>) -> ResponseResult {
         let answer = self.handle_status(&response);
-        if self.extras.reading.needs_body(&response) {
+        let reading = &self.extras.reading;
+        let deadline = pin!(sleep_until(self.deadline));
+
+        if reading.needs_body(&response) {
             let token = self.token.as_ref().map(|token| &token.header);
             let secrets = request_secrets(self.attempt, self.extras, self.credential, token);
-            let deadline = pin!(sleep_until(self.deadline));
-            return Box::pin(self.extras.reading.read(response, answer, &secrets, deadline)).await;
+            return Box::pin(reading.read(response, answer, &secrets, deadline)).await;
         }
-        // Drain the body and ignore any error or timeout, because the HTTP status alone decides this attempt's result.
-        drop(timeout_at(self.deadline, read_and_drop(response.into_body())).await);
-        (answer, None)
+
+        let status = response.status().as_u16();
+        let end = discard(response.into_body(), deadline).await;
+        let Some(incomplete) = reading.incomplete_success(status, end) else {
+            return (answer, None);
+        };
+        let error = (reading.capture != Capture::Never).then(|| Captured::Error {
+            message: format!("the response began with status {status}, but did not end"),
+            address: None,
+        });
+        (incomplete, error.map(Box::new))
     }
 }
 

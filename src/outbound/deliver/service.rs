@@ -62,7 +62,7 @@ impl ServiceError {
 }
 
 impl ServiceRequest<'_> {
-    /// Sends the request within the callback timeout.
+    /// Sends the request within [`Clients::usual_time`].
     pub(super) async fn send(mut self, clients: &Clients) -> Result<ServiceResponse, ServiceError> {
         add_defaults(&mut self.headers);
 
@@ -75,7 +75,7 @@ impl ServiceRequest<'_> {
 
     /// Sends the request with reqwest. One timeout covers connecting, sending and reading the response.
     async fn send_directly(mut self, clients: &Clients) -> Result<ServiceResponse, ServiceError> {
-        let timer = sleep(clients.attempt_time());
+        let timer = sleep(clients.usual_time());
         let request = match self.body.take() {
             Some(body) => clients.services.post(self.url.clone()).body(body),
             None => clients.services.get(self.url.clone()),
@@ -96,7 +96,7 @@ impl ServiceRequest<'_> {
     /// This uses xcron's own HTTP client, which gives the proxy an IP address that this node has checked. reqwest would
     /// give it a host name, which the proxy might resolve to a forbidden address.
     async fn send_with_proxy(self, clients: &Clients) -> Result<ServiceResponse, ServiceError> {
-        let timer = sleep(clients.attempt_time());
+        let timer = sleep(clients.usual_time());
         let url = self.url.as_str();
         let Some((site, path)) = Site::of(url).zip(path_of(url)) else {
             return Err(ServiceError::unsent(Failure::new(NoAnswer::BadUrl, "invalid URL")));

@@ -252,18 +252,6 @@ async fn the_timeout_of_a_task_takes_precedence() {
 }
 
 #[tokio::test]
-async fn a_status_counts_whatever_happens_to_the_body() {
-    let target = HostileTarget::start().await;
-    assert_eq!(answer_of(&hasty(), target.url("/drip-body")).await, status(200));
-    let deliver = patient();
-    for path in ["/half-body", "/huge", "/endless", "/bad-chunks", "/reset-body"] {
-        assert_eq!(answer_of(&deliver, target.url(path)).await, status(200), "{path}");
-    }
-    // Only what fits into the buffers of the sockets: 2 GiB were offered.
-    assert!(target.body_bytes() < 64 << 20, "{} bytes", target.body_bytes());
-}
-
-#[tokio::test]
 async fn a_status_counts_whatever_the_headers_are() {
     let target = HostileTarget::start().await;
     let deliver = patient();
@@ -399,7 +387,7 @@ async fn a_connection_is_reused_unless_its_last_answer_prevents_it() {
         );
     }
     assert_eq!(target.connections(), 1);
-    assert_eq!(answer_of(&deliver, target.url("/huge")).await, status(200));
+    assert_ne!(answer_of(&deliver, target.url("/bad-chunks")).await, status(200));
     assert_eq!(answer_of(&deliver, target.url("/status/200")).await, status(200));
     assert_eq!(target.connections(), 2);
 }

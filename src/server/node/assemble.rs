@@ -31,6 +31,7 @@ use xcron_fire::features::jobs::ReportUrls;
 use xcron_fire::features::periods::{PeriodParts, keep_periods};
 use xcron_fire::firing::{self, Firing};
 use xcron_fire::flows::{FlowParts, keep_flows};
+use xcron_fire::handover::keep_handovers;
 use xcron_fire::queues::QueueLimits;
 use xcron_fire::test_clock::ObservedDeliver;
 use xcron_fire::windows::Windows;
@@ -88,6 +89,7 @@ impl Node {
         let replicas = replicas(&config, &groups, &dispatcher, space.clone(), &trusted_clock);
         maintain_runs(&config, &replicas, &failure, &mut watches);
         let router = Arc::new(router(&world, &replicas, &routes, &trusted_clock));
+        watches.spawn(keep_handovers(groups.clone(), windows.clone(), router.clone()));
         let directory = follow_directory(&world, &router, &replicas, &dispatcher, &mut watches);
         compact_logs(&groups, space.clone(), &directory, &mut watches);
         let calendars = keep_calendars(&config, &groups, &directory, &dispatcher, &trusted_clock, &failure);
@@ -536,7 +538,9 @@ fn dispatcher<P>(
         metrics: world.metrics.fire.clone(),
         failure: failure.clone(),
     };
-    Dispatcher::counting_busy(parts, world.metrics.busy_responses.clone())
+    let dispatcher = Dispatcher::counting_busy(parts, world.metrics.busy_responses.clone());
+    dispatcher.set_slow_limits(config.slow_limits());
+    dispatcher
 }
 
 /// Opens the log and starts its writer. The writer blocks on the disk, so it has its own thread.

@@ -299,11 +299,11 @@ async fn a_hanging_target_does_not_delay_another() {
     for n in 0..50 {
         assert_eq!(settled(&router, &format!("t{n}")).await.counts.delivered, 1);
     }
-    let (hanging, all) = (fixture.targets.hanging(), node.config.fire.in_flight_max as usize);
-    assert!(
-        (1..all / 8).contains(&hanging),
-        "{hanging} of {all}: it has never answered, so it gets few attempts"
+    let (hanging, all) = (
+        fixture.targets.hanging(),
+        node.config.fire.in_flight_per_target_max as usize,
     );
+    assert!((1..=all).contains(&hanging), "{hanging} of {all}");
     stop(node).await;
 }
 

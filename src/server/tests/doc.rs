@@ -208,8 +208,8 @@ fn the_documented_limits_and_defaults_match_the_code() {
         format!("`keep_alive_ms` ({} s)", config.keep_alive_ms / 1_000),
         format!("`request_timeout_ms` ({} s)", config.request_timeout_ms / 1_000),
         format!(
-            "times out after {} s, or {} s while connecting",
-            config.fire.timeout_ms / 1_000,
+            "times out after {} minutes, or {} s while connecting",
+            config.fire.timeout_ms / 60_000,
             config.fire.connect_timeout_ms / 1_000
         ),
         format!("a run gets {} attempts", config.retry.attempts_max),

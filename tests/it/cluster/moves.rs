@@ -24,7 +24,7 @@ async fn a_stopping_node_transfers_its_leadership_first() {
         0,
         "",
     );
-    // Callbacks in flight in most groups. They end only by their own timeout.
+    // Callbacks in flight in most groups, which outlast the start of the stop.
     let due = wall_secs() + 6;
     for number in 0..HANGING {
         let task = |due| one_shot(&format!("hanging-{number}"), due, &sink.url("/hang"), "{}");
@@ -34,7 +34,10 @@ async fn a_stopping_node_transfers_its_leadership_first() {
     sink.wait_for_count(HANGING).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
     let from_ms = wall_ms();
-    cluster.stop(busiest).await;
+    tokio::join!(cluster.stop(busiest), async {
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        sink.release();
+    });
     println!("the node ended after {} ms", wall_ms() - from_ms);
     let next = (busiest + 1) % NODES;
     let view = cluster.view(next).await.expect("the node answers");
@@ -42,7 +45,6 @@ async fn a_stopping_node_transfers_its_leadership_first() {
     let gone = view.node_at(cluster.apis()[busiest]).is_none_or(|node| !node.alive);
     assert!(gone, "the others must not have to wait for a timeout: {view:?}");
     cluster.restart(busiest).await;
-    sink.release();
     let verdict = load.finish("one node stopped", &cluster).await;
     assert!(
         verdict.acked > 100,

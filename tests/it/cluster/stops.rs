@@ -88,11 +88,6 @@ async fn stopping_all_nodes_one_by_one_delivers_each_task_once() {
 async fn callbacks_in_flight_end_before_a_node_stops() {
     const IN_FLIGHT: usize = 40;
     let mut cluster = Cluster::start(NODES).await;
-    cluster.stop(0).await;
-    // More than the test needs, so that it does not depend on the speed of the machine.
-    let patient = cluster.launch_again(0).set("stop_timeout_ms", 60_000);
-    cluster.spawn_as(0, &patient);
-    cluster.ready(0).await;
     cluster.at_rest().await;
     let sink = Sink::start().await;
     let id = |number: usize| format!("flying-{number}");
@@ -124,4 +119,73 @@ async fn callbacks_in_flight_end_before_a_node_stops() {
     tokio::time::sleep(SETTLING).await;
     assert_eq!(sink.count(), IN_FLIGHT, "no callback is repeated");
     cluster.terminate().await;
+}
+
+/// Starts callbacks that hang until `sink` is released, in nearly every group. Returns the ids of their tasks.
+async fn start_slow_callbacks(client: &mut Client, sink: &Sink, prefix: &str) -> Vec<String> {
+    let ids: Vec<_> = (0..20).map(|number| format!("{prefix}-{number}")).collect();
+    for id in &ids {
+        // With a stated timeout, the adaptive limit lets them all start, however they are spread over the nodes.
+        let callback = json!({ "url": sink.url("/hang"), "timeout": "10m" });
+        let task = json!({ "schedule": { "after": "0s" }, "callback": callback });
+        client.update(id, None, task.to_string()).await.done();
+    }
+    for id in &ids {
+        sink.wait_for(id, 1).await;
+    }
+    ids
+}
+
+async fn assert_delivered_once(client: &mut Client, sink: &Sink, ids: &[String]) {
+    for id in ids {
+        eventually(&format!("{id} is delivered"), async || {
+            let CallResult::Done(task) = client.show(id).await else {
+                return None;
+            };
+            (task["outcomes"][0]["verdict"] == "delivered").then_some(())
+        })
+        .await;
+        assert_eq!(sink.of(id).len(), 1, "{id}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rolling_restart_repeats_no_slow_callback_and_holds_up_no_later_one() {
+    let mut cluster = Cluster::start(NODES).await;
+    for index in 0..NODES {
+        cluster.at_rest().await;
+        let (early_sink, late_sink) = (Sink::start().await, Sink::start().await);
+        let mut client = cluster.client((index + 1) % NODES);
+        let early = start_slow_callbacks(&mut client, &early_sink, &format!("early-{index}")).await;
+
+        // The late callbacks begin while the node waits for the early ones.
+        let ((), late) = tokio::join!(cluster.stop(index), async {
+            // Longer than a hold lasts without a renewal.
+            tokio::time::sleep(Duration::from_secs(6)).await;
+            let late = start_slow_callbacks(&mut client, &late_sink, &format!("late-{index}")).await;
+            early_sink.release();
+            late
+        });
+        assert_delivered_once(&mut client, &early_sink, &early).await;
+
+        // The node gets its groups back while the late callbacks are still in flight.
+        cluster.restart(index).await;
+        cluster.at_rest().await;
+        late_sink.release();
+        assert_delivered_once(&mut client, &late_sink, &late).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drain_repeats_no_slow_callback() {
+    let mut cluster = Cluster::start(NODES + 1).await;
+    let sink = Sink::start().await;
+    let mut client = cluster.client(1);
+    let ids = start_slow_callbacks(&mut client, &sink, "slow").await;
+
+    tokio::join!(cluster.drain(0, 1), async {
+        tokio::time::sleep(Duration::from_secs(15)).await;
+        sink.release();
+    });
+    assert_delivered_once(&mut client, &sink, &ids).await;
 }

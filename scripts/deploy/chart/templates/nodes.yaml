@@ -42,7 +42,7 @@ spec:
     metadata: {labels: {{ $labels }}, annotations: {{ toJson $.Values.podAnnotations }}}
     spec:
       {{- include "xcron.pod" . | nindent 6 }}
-      terminationGracePeriodSeconds: 15
+      terminationGracePeriodSeconds: 660
       {{- if .Values.onePerMachine }}
       affinity:
         podAntiAffinity:

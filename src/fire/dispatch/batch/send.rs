@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use crate::dispatch::attempt::RequestRuns;
 use crate::dispatch::attempt_report::{AttemptReport, NextStep};
 use crate::dispatch::loaded_task::{AttemptOutcome, EndedAttempt, LoadedTask};
 use crate::dispatch::outcomes::{ActiveRun, REVISIT_AT_ONCE};
@@ -258,12 +259,17 @@ impl Dispatcher {
 
         let began = self.0.parts.clock.monotonic();
         let (pre_send_check, refusals) = self.build_pre_send_check(permit_holder, members);
+        let batched: Vec<_> = members.iter().map(|member| member.active.run).collect();
+        let runs = RequestRuns {
+            permit_holder,
+            batched: &batched,
+        };
 
         // This call fills in two shared lists:
         // - `refusals`, before sending: the runs that this node may no longer send, such as those of deleted tasks.
         // - `rejected_runs`, from the response: the runs that the receiver did not accept.
         let ((result, captured), connection_info) = self
-            .deliver(permit_holder, first_member, request, response_handling, pre_send_check)
+            .deliver(runs, first_member, request, response_handling, pre_send_check)
             .await;
 
         Exchange {

@@ -189,7 +189,7 @@ impl Tokens {
             // default timeout, return the last failure now. Waiting could end in a timeout that hides the real cause.
             let delay = state.next_request_at.saturating_sub(now);
             if let Some(failure) = &state.last_failure
-                && delay > self.clients.attempt_time() / 2
+                && delay > self.clients.usual_time() / 2
             {
                 return Err(failure.clone());
             }

@@ -1,0 +1,82 @@
+//! The interface by which a transfer of leadership has the attempts in flight handed over to the next leader.
+//! `fire/handover.rs` describes the protocol, and `router/handover.rs` has its requests.
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::{mpsc, oneshot};
+
+use crate::raft::group::Group;
+use crate::raft::groups::Groups;
+use xcron_core::op::Settle;
+use xcron_core::target::Target;
+use xcron_types::id::{GroupId, NodeId, TaskKey};
+
+/// An attempt whose request may have been sent, and whose outcome is not recorded. Sent between nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct OpenAttempt {
+    pub key: TaskKey,
+    /// Whether it is a notification to the task's `on_result` URL.
+    pub is_result: bool,
+    /// The leadership under which it began, and its number within that.
+    pub generation: u64,
+    pub number: u64,
+    pub flow: Target,
+}
+
+/// Keeps this node from running the tasks for which a former leader has an attempt in flight.
+pub trait AttemptHolder: Send + Sync {
+    /// Begins or renews the holds for the `open` attempts, and ends those for the `ended` ones.
+    fn hold(&self, group: &Group, open: &[OpenAttempt], ended: &[OpenAttempt]);
+
+    /// Whether this node waits for the outcome in `settle`, and so has not repeated its attempt.
+    fn awaits(&self, group: GroupId, settle: &Settle) -> bool;
+
+    /// Ends the hold for an attempt whose outcome is applied.
+    fn recorded(&self, group: GroupId, settle: &Settle);
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HandoverStep {
+    /// Only finds out whether the successor can hold attempts.
+    Ask,
+    HandOver,
+}
+
+#[derive(Debug)]
+pub struct HandoverRequest {
+    pub group: GroupId,
+    pub to: NodeId,
+    pub step: HandoverStep,
+    /// Gets whether the successor has confirmed the step.
+    pub is_done: oneshot::Sender<bool>,
+}
+
+impl Groups {
+    /// The requests of this node's transfers of leadership. Only the first caller gets any.
+    pub fn handover_requests(&self) -> mpsc::Receiver<HandoverRequest> {
+        let (sender, receiver) = mpsc::channel(self.count().get().into());
+        self.0.shared.handovers.get_or_init(|| sender);
+        receiver
+    }
+}
+
+impl Group {
+    /// Returns whether the node `to` has confirmed the step.
+    pub(crate) async fn hand_over_attempts(&self, to: NodeId, step: HandoverStep) -> bool {
+        let Some(requests) = self.0.shared.handovers.get() else {
+            return false;
+        };
+
+        let (is_done, reply) = oneshot::channel();
+        let request = HandoverRequest {
+            group: self.id(),
+            to,
+            step,
+            is_done,
+        };
+        requests.send(request).await.is_ok() && reply.await == Ok(true)
+    }
+
+    pub(crate) fn attempt_holder(&self) -> Option<&dyn AttemptHolder> {
+        self.parts().hook.attempt_holder()
+    }
+}
