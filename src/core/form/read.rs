@@ -211,6 +211,11 @@ pub fn patched(old: &Definition, patch: &str, now_ms: u64) -> Result<(Definition
     new.set_api(Api::V1);
     if changes.iter().all(|(name, _)| name != "overlap") {
         new.keep_api_of(old);
+        // Nobody has asked for concurrent runs, so a task that outgrows the original API needs another policy.
+        if new.allows_concurrent_runs() && !old.allows_concurrent_runs() {
+            new.overlap = Overlap::QueueOne;
+            new.set_api(Api::V1);
+        }
     }
     Ok((new, has_schedule))
 }

@@ -16,17 +16,11 @@ impl Definition {
         self.unexpected_api = (api != self.presumed_api()).then_some(api);
     }
 
-    /// Keeps the API of the `old` definition, which this one replaces.
+    /// Keeps the API of the `old` definition, which this one replaces, unless the task has outgrown the original API.
     pub(crate) fn keep_api_of(&mut self, old: &Self) {
-        if old.api() == Api::V1 || self.schedule.is_periodic() != old.schedule.is_periodic() {
-            return;
-        }
-
-        if !self.schedule.is_periodic() || self.presumed_api() == Api::Original {
+        let stays_timer = !self.schedule.is_periodic() && !old.schedule.is_periodic();
+        if old.api() == Api::Original && (stays_timer || self.presumed_api() == Api::Original) {
             self.set_api(Api::Original);
-        } else if self.overlap == Overlap::Allow {
-            // The task has outgrown the original API. This policy keeps its runs apart as before.
-            self.overlap = Overlap::QueueOne;
         }
     }
 
