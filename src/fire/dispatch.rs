@@ -71,6 +71,7 @@ mod batch;
 mod bursts;
 mod busy;
 mod calendar;
+mod concurrent;
 mod count;
 mod enqueue;
 mod jobs;

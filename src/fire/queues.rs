@@ -315,9 +315,14 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
 
     /// Whether each attempt of this flow must be counted by a limit, so that an item may make only one.
     pub fn is_metered(&self, target: K) -> bool {
+        self.counts_connecting || self.has_limits(target)
+    }
+
+    /// Whether an operator has limited this flow, or given its namespace a quota.
+    pub fn has_limits(&self, target: K) -> bool {
         let space = || self.namespaces.get(&self.by_flow.get(&target)?.owner.namespace);
         let has_quota = || space().is_some_and(Space::has_quota);
-        self.counts_connecting || self.needs_permit(target) || has_quota()
+        self.needs_permit(target) || has_quota()
     }
 
     /// From now on the items of these flows and of their followers, and no others, begin only with a flow permit.

@@ -380,3 +380,29 @@ async fn the_metrics_count_calls_and_fires() {
         assert!(count(&page, series).is_some_and(|samples| samples > 0), "{series}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_stated_allow_starts_runs_beside_a_request_in_flight() {
+    let (place, sink) = (Place::new(), Sink::start().await);
+    let node = place.node().start().await;
+    let mut client = node.client();
+    let url = sink.url("/hang/");
+    client
+        .create(periodic("original", "* * * * * *", &url, "{}"))
+        .await
+        .done();
+    sink.wait_for("original", 1).await;
+
+    let schedule = json!({"every": "1s", "max_runs": 4});
+    let task = json!({"schedule": schedule, "overlap": "allow", "callback": {"url": url}});
+    client.update("stated", None, task.to_string()).await.done();
+    sink.wait_for("stated", 4).await;
+    assert_eq!(sink.of("original").len(), 1);
+
+    sink.release();
+    eventually("four successes", async || {
+        (client.run_count("stated").await == 4).then_some(())
+    })
+    .await;
+    assert_eq!(sink.of("stated").len(), 4);
+}

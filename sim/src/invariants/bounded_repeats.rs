@@ -1,5 +1,6 @@
 //! I4: repeated attempts have the id of their fire. Their number is limited by the retry policy and the changes of the
-//! leader. They never overlap on one node, even if the node has lost its leadership and got it back.
+//! leader. They never overlap on one node, even if the node has lost its leadership and got it back. Nor do different
+//! runs, unless their task states `overlap: allow`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -70,9 +71,11 @@ fn two_names(attempts: &[&Attempt]) -> Option<String> {
 
 /// An attempt that one run of a node began before its previous attempt of the task had ended.
 fn overlapping(run: &Run<'_>, facts: &Facts<'_>) -> Option<String> {
-    let mut lasts: BTreeMap<(usize, u64), &Attempt> = BTreeMap::new();
+    let is_concurrent = facts.may_be_concurrent();
+    let mut lasts: BTreeMap<(usize, u64, Option<&str>), &Attempt> = BTreeMap::new();
     facts.all_attempts().into_iter().find_map(|attempt| {
-        let last = lasts.insert((attempt.node, attempt.run_of_node), attempt)?;
+        let fire_id = is_concurrent.then_some(attempt.fire_id.as_str());
+        let last = lasts.insert((attempt.node, attempt.run_of_node, fire_id), attempt)?;
         let what = || {
             format!(
                 "attempts of one node overlap: {}, and {}",

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use xcron_core::task::{Outcome, Task as StoredTask, TaskState, Trigger};
+use xcron_core::task::{Api, Outcome, Overlap, Task as StoredTask, TaskState, Trigger};
 
 use crate::history::runs::{Completion, Report, ShownRun, Status};
 use crate::history::{
-    Answered, Attempt, Call, CallResult, Fault, History, Op, START_WALL_MS, Task, Violation, calendars, chains, ledger,
-    task_id, true_us,
+    Answered, Attempt, Call, CallResult, Fault, History, Op, START_WALL_MS, Task, Violation, When, calendars, chains,
+    ledger, task_id, true_us,
 };
 use crate::invariants::view::{GroupView, NodeState};
 use crate::targets::LAST_STATUS;
@@ -44,6 +44,18 @@ impl<'a> Facts<'a> {
         } else {
             history.attempts_max
         }
+    }
+
+    /// Whether runs of the task may have been in flight together. The original API's `allow` does not permit that.
+    pub fn may_be_concurrent(&self) -> bool {
+        let stored = self.stored.and_then(|(task, _)| task.as_ref());
+        if stored.is_some_and(|task| task.revision == 1 && task.definition.api() == Api::Original) {
+            return false;
+        }
+
+        let is_recurring = |task: &Task| !matches!(task.when, When::Once(_) | When::After { .. });
+        let mut contents = self.contents().into_iter();
+        contents.any(|task| task.rules.overlap == Overlap::Allow && is_recurring(task))
     }
 
     /// Creates that succeeded, or that have an unknown result.

@@ -111,6 +111,22 @@ impl<V: View> Batch<'_, V> {
         Ok(Reply::Done)
     }
 
+    /// Makes the schedule's next due time an unfinished run.
+    pub(crate) fn begin_run(&mut self, of: &FireRef) -> Result<Reply, V::Error> {
+        if of.generation != self.group.generation {
+            return Ok(Reply::Stale);
+        }
+        let (loaded, tally) = self.load_task(of.key)?;
+        let Some(state) = loaded.firing(of.revision) else {
+            return Ok(Reply::Repeat);
+        };
+        let Some(taken) = take(state, of, 1, of.fire.due_ms, tally) else {
+            return Ok(Reply::Repeat);
+        };
+        put_back(state, taken);
+        Ok(Reply::Done)
+    }
+
     pub(crate) fn reschedule(&mut self, moved: &Reschedule) -> Result<Reply, V::Error> {
         if moved.generation != self.group.generation {
             return Ok(Reply::Stale);

@@ -104,6 +104,7 @@ impl<V: View> Batch<'_, V> {
                 not_before_ms,
             } => self.give_up_on_silent_workers(key, at_ms, not_before_ms),
 
+            TrackingOp::Begin(ref of) => self.begin_run(of),
             // Retries a run before its long backoff has ended.
             TrackingOp::Wake { ref run, at_ms } => self.wake(run, at_ms),
             // Closes a failed run without retrying it.

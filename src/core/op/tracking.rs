@@ -4,7 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::op::job::{JobOp, JobTicket};
-use crate::op::{Stamp, Touch};
+use crate::op::{FireRef, Stamp, Touch};
 use crate::reason::Reason;
 use crate::task::parked::ParkedRun;
 use crate::task::tracking::ExecutionStatus;
@@ -86,6 +86,8 @@ pub enum TrackingOp {
         key: TaskKey,
         at_ms: u64,
     },
+    /// Advances the schedule past a run whose first attempt is still in flight, so that the next can start beside it.
+    Begin(FireRef),
 }
 
 /// Due times that are skipped and become open failures ([`crate::features::lost`]).
@@ -189,6 +191,7 @@ impl TrackingOp {
         match self {
             // These two change the time at which a waiting run is retried.
             Self::Park(run) | Self::Wake { run, .. } => Some(run.key),
+            Self::Begin(of) => Some(of.key),
             Self::Report(report) => Some(report.ticket.key),
             // Postponing the next run records the due times that it passes as skipped runs.
             Self::Postpone { touch, .. } => Some(touch.key),

@@ -33,7 +33,7 @@ const LOCAL_LIMIT_PAUSE: Duration = Duration::from_millis(REQUEUE_MS);
 const LOCAL_GRACE_MS: u64 = 60_000;
 
 impl Dispatcher {
-    /// Makes the due attempts, one after the other: attempts of one task never overlap. Each outcome except the last is reported
+    /// Makes the due attempts, one after the other, except as `concurrent.rs` allows. Each outcome except the last is reported
     /// before the next attempt starts.
     pub(super) async fn attempts(
         &self,
@@ -66,10 +66,17 @@ impl Dispatcher {
             };
             let outcome = match attempt.skip {
                 Some(reason) => self.skip_record(fire, &task, attempt, reason).into(),
-                None => match self.attempt(group, fire, &task, attempt).await {
-                    Ok(outcome) => outcome,
-                    Err(next_step) => return Ok(AttemptReport::without_outcome(next_step)),
-                },
+                None => {
+                    let attempted = if self.may_overlap(group, fire, &task) {
+                        Box::pin(self.attempt_concurrently(group, fire, &task, attempt)).await
+                    } else {
+                        self.attempt(group, fire, &task, attempt).await
+                    };
+                    match attempted {
+                        Ok(outcome) => outcome,
+                        Err(next_step) => return Ok(AttemptReport::without_outcome(next_step)),
+                    }
+                }
             };
             // The target may have ended the task. Then nothing else is due.
             if is_last || outcome.settle.result.ends_task() {
@@ -188,7 +195,7 @@ impl Dispatcher {
     }
 
     /// Makes one attempt if it is allowed. Returns the report for the log, or what happens to the task instead.
-    async fn attempt(
+    pub(super) async fn attempt(
         &self,
         group: &Group,
         fire: Queued,
@@ -315,12 +322,13 @@ impl Dispatcher {
 
         let mut attempting = parts.deliver.attempt_paced(request, extras, may_send, pacing);
         let is_path_slow = self.0.queues.lock().is_path_slow(fire.target, path);
-        let ((delivered, captured), learned) =
-            if !is_path_slow && let Ok(ended) = tokio::time::timeout(SLOW_AFTER, &mut attempting).await {
-                ended
-            } else {
-                Box::pin(self.finish_slow_request(runs, path, body_bytes, attempting)).await
-            };
+        let ((delivered, captured), learned) = if !task.has_permit {
+            attempting.await
+        } else if !is_path_slow && let Ok(ended) = tokio::time::timeout(SLOW_AFTER, &mut attempting).await {
+            ended
+        } else {
+            Box::pin(self.finish_slow_request(runs, path, body_bytes, attempting)).await
+        };
 
         self.0.calling.fetch_sub(1, Ordering::SeqCst);
         self.note_reachability(task, delivered);

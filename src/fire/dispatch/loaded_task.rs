@@ -46,6 +46,8 @@ pub(super) struct LoadedTask {
     pub(super) is_batch_offered: bool,
     pub(super) retry: RetryPlan,
     pub(super) at_most_once: bool,
+    /// `false` for a request that shares the permit of another one (`concurrent.rs`).
+    pub(super) has_permit: bool,
     pub(super) sign_with: Signer,
     /// Where outcomes are told.
     pub(super) on_result: Option<Arc<str>>,

@@ -128,6 +128,7 @@ impl Dispatcher {
             timeout_ms: callback.timeout_ms,
             success: callback.success,
             retry,
+            has_permit: true,
             at_most_once: definition.delivery == Delivery::AtMostOnce,
             sign_with,
             on_result: callback.on_result.map(|on_result| on_result.url.into()),

@@ -396,7 +396,7 @@ fn report_of(fire: Queued, task: &LoadedTask, attempt: DueAttempt, reason: Reaso
 }
 
 /// Identifies the fire in the log, with the due times around it.
-fn fire_ref(fire: Queued, revision: u32, attempt: DueAttempt) -> FireRef {
+pub(super) fn fire_ref(fire: Queued, revision: u32, attempt: DueAttempt) -> FireRef {
     FireRef {
         key: fire.key,
         generation: fire.generation,
