@@ -2,7 +2,6 @@ tasks:
   - id: clearing
     schedule: {cron: 0 1 * * *, timezone: Asia/Shanghai}
     period: {unit: day, offset: -1}
-    retry: persistent
     overdue_after: 15m
     callback:
       url: ${APP_URL}/xcron/clearing

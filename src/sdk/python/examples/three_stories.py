@@ -75,7 +75,6 @@ def create_tasks(shop: str) -> None:
         "clearing",
         schedule={"cron": "0 1 * * *", "timezone": "Europe/Berlin", "calendar": {"name": "bank"}},
         period={"unit": "business_day"},
-        retry="persistent",  # for three days, and resumes as soon as the shop works again
         overdue_after="15m",  # alerts even if the job is still running
         callback={
             "url": f"{shop}/clear",
@@ -90,7 +89,6 @@ def create_tasks(shop: str) -> None:
             id=f"price-4711-{version}",
             schedule={"at": f"2100-01-04 {at}", "timezone": "Europe/Berlin"},
             callback={"url": f"{shop}/price", "body": change},
-            retry="persistent",
         )
 
 

@@ -12,7 +12,6 @@ export async function scheduleClearing(holidays: string[]) {
   await xcron.tasks.put("clearing", {
     schedule: { cron: "0 1 * * *", timezone: "Asia/Shanghai", calendar: { name: "bank" } },
     period: { unit: "business_day" },
-    retry: "persistent", // for three days, and resumes as soon as the shop works again
     overdue_after: "15m", // alerts if clearing has not finished by then
     callback: {
       ...to("/clear", { day: "{{period}}" }),
@@ -26,7 +25,7 @@ export async function scheduleClearing(holidays: string[]) {
 export async function schedulePrice(sku: string, cents: number, at: Date) {
   const version = at.getTime();
   const callback = to("/price", { sku, cents, version });
-  await xcron.tasks.put(`price-${sku}-${version}`, { schedule: { at: at.toISOString() }, callback, retry: "persistent" });
+  await xcron.tasks.put(`price-${sku}-${version}`, { schedule: { at: at.toISOString() }, callback });
 }
 
 // Release an unpaid order after 30 minutes. The timer commits with the order.
