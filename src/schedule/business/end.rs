@@ -1,7 +1,7 @@
 //! Converts the end of a calendar, and other dates, into instants in the time zone of a schedule.
 
-use super::{Business, in_ms};
 use crate::LocalClock;
+use crate::business::{Business, in_ms};
 use crate::calendar::Day;
 use crate::times::DAY;
 

@@ -1,3 +1,5 @@
+//! Tests that any number of lost runs stays open while the state of their task stays small.
+
 use std::collections::BTreeSet;
 
 use crate::apply::testing::MemoryGroup;
