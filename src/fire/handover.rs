@@ -9,86 +9,23 @@
 //! A hold is only in memory, and expires unless it is renewed. If either node dies, the attempt is repeated as after
 //! any crash.
 
-use std::collections::BTreeMap;
-use std::sync::{Arc, OnceLock, Weak};
-use std::time::Duration;
+use std::sync::Arc;
 
-use parking_lot::Mutex;
 use tokio::task::JoinSet;
 
+use crate::holds::{AttemptId, Hold, TICK, id_of};
 use crate::window::{Next, Ticket, Work};
 use crate::windows::Windows;
-use xcron_cluster::raft::{AttemptHolder, FireGuard, Group, Groups, HandoverRequest, HandoverStep, OpenAttempt};
+use xcron_cluster::raft::{AttemptHolder, FireGuard, Groups, HandoverRequest, HandoverStep, OpenAttempt};
 use xcron_cluster::router::Router;
-use xcron_core::op::{EncodedOps, Reply, Settle};
+use xcron_core::op::Settle;
 use xcron_core::task::Trigger;
 use xcron_types::id::GroupId;
 
-/// How often a former leader renews its holds, and a node expires those of others.
-const TICK: Duration = Duration::from_millis(500);
 /// A hold expires after this many ticks without a renewal.
 const HOLD_TICKS: u32 = 10;
 /// Most attempts of one group that are handed over at once. Their list must fit into one message.
 const ATTEMPTS_MAX: usize = 50_000;
-/// How often forwarding searches for a leader. Each search lasts for about an election.
-const FORWARD_TRIES: usize = 5;
-
-/// A ticket's group, generation and number.
-type AttemptId = (GroupId, u64, u64);
-
-fn id_of(group: GroupId, ticket: &Ticket) -> AttemptId {
-    (group, ticket.generation, ticket.number)
-}
-
-/// Another node's attempt, whose task this node does not run meanwhile.
-struct Hold {
-    ticket: Ticket,
-    ticks_left: u32,
-    /// Makes a freeze or a stop wait for the attempt, as for this node's own.
-    _running: FireGuard,
-}
-
-#[derive(Default)]
-pub(crate) struct Handovers {
-    /// This node's open attempts that it has handed over.
-    own: Mutex<BTreeMap<AttemptId, Ticket>>,
-    holds: Mutex<BTreeMap<AttemptId, Hold>>,
-    /// Notified when `holds` gains an entry.
-    has_new_hold: tokio::sync::Notify,
-    router: OnceLock<Weak<Router>>,
-}
-
-impl std::fmt::Debug for Handovers {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Handovers").finish_non_exhaustive()
-    }
-}
-
-impl Handovers {
-    pub(crate) fn has_own_attempts(&self) -> bool {
-        !self.own.lock().is_empty()
-    }
-
-    /// Whether this node has handed over any open attempt of this leadership.
-    pub(crate) fn has_handed_over(&self, group: GroupId, generation: u64) -> bool {
-        let own = self.own.lock();
-        let mut attempts = own.range((group, generation, 0)..=(group, generation, u64::MAX));
-        attempts.next().is_some()
-    }
-
-    /// Has the group's present leader record the outcomes in `ops`. `None` if they may not be in the log.
-    pub(crate) async fn forward(&self, group: GroupId, ops: &EncodedOps) -> Option<Vec<Reply>> {
-        let router = self.router.get()?.upgrade()?;
-        for _ in 0..FORWARD_TRIES {
-            if let Ok(replies) = router.forward_outcomes(group, ops).await {
-                // Give this node's replica time to apply the outcomes, because their events are read from it.
-                tokio::time::sleep(TICK).await;
-                return (replies.len() == ops.count()).then_some(replies);
-            }
-        }
-        None
-    }
-}
 
 /// Hands this node's open attempts over before each transfer of leadership, and expires the holds of other nodes. Runs
 /// until it is dropped.
@@ -156,7 +93,9 @@ impl Windows {
                     expired.push(*id);
                 }
             }
-            expired.into_iter().for_each(|id| self.end_hold(id));
+            for id in expired {
+                self.end_hold(id);
+            }
         }
     }
 
@@ -183,21 +122,21 @@ impl Windows {
 }
 
 impl AttemptHolder for Windows {
-    fn hold(&self, group: &Group, open: &[OpenAttempt], ended: &[OpenAttempt]) {
+    fn hold(&self, group: GroupId, open: &[OpenAttempt], ended: &[OpenAttempt], begin_fire: &dyn Fn() -> FireGuard) {
         for attempt in ended {
-            self.end_hold(id_of(group.id(), &ticket_of(attempt)));
+            self.end_hold(id_of(group, &ticket_of(attempt)));
         }
 
         let mut holds = self.handovers.holds.lock();
         for ticket in open.iter().map(ticket_of) {
-            let id = id_of(group.id(), &ticket);
+            let id = id_of(group, &ticket);
             if let Some(hold) = holds.get_mut(&id) {
                 hold.ticks_left = HOLD_TICKS;
-            } else if self.of(group.id()).inherit_later(ticket) {
+            } else if self.of(group).inherit_later(ticket) {
                 let hold = Hold {
                     ticket,
                     ticks_left: HOLD_TICKS,
-                    _running: group.begin_fire(),
+                    _running: begin_fire(),
                 };
                 holds.insert(id, hold);
                 self.handovers.has_new_hold.notify_one();

@@ -8,6 +8,7 @@ pub mod firing;
 pub mod flows;
 pub mod group;
 pub mod handover;
+mod holds;
 mod keys;
 mod lane_owners;
 mod metrics;

@@ -77,6 +77,7 @@ enum Phase {
 
 /// A task that is queued, in flight or deferred.
 #[derive(Clone, Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 struct Busy {
     ticket: Ticket,
     phase: Phase,

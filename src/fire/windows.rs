@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::handover::Handovers;
+use crate::holds::Handovers;
 use crate::metrics::Metrics;
 use crate::window::{Dispatched, Next, Ticket, Window, Work};
 use xcron_cluster::raft::{AppliedHook, AttemptHolder, Unrecorded};

@@ -35,7 +35,7 @@ pub(super) struct UpdateMany {
 
 #[derive(Debug, clap::Args)]
 struct UpdateFlags {
-    /// JSON merge patch for each task, such as '{"overdue_after":"5m"}'; @FILE reads it from a file
+    /// JSON merge patch for each task, such as '{"retention":"7d"}'; @FILE reads it from a file
     #[arg(long, value_name = "JSON|@FILE")]
     patch: Option<String>,
     #[command(flatten)]

@@ -18,6 +18,7 @@ use crate::raft::demand::VerifyQueue;
 use crate::raft::departing::Departing;
 use crate::raft::error::{ProposeError, StartError};
 use crate::raft::fires::Running;
+use crate::raft::handover::HandoverRequest;
 use crate::raft::machine::Machine;
 use crate::raft::members::Members;
 use crate::raft::parts::RaftParts;
@@ -56,7 +57,7 @@ pub(super) struct Shared {
     /// The nodes that will stop soon.
     pub departing: Departing,
     /// Where a transfer of leadership asks for its attempts in flight to be handed over.
-    pub handovers: std::sync::OnceLock<tokio::sync::mpsc::Sender<crate::raft::HandoverRequest>>,
+    pub handovers: std::sync::OnceLock<tokio::sync::mpsc::Sender<HandoverRequest>>,
     /// The verifications that should not wait for their turn.
     pub demand: VerifyQueue,
     /// One for each pace: a check holds it for one step.

@@ -17,6 +17,7 @@ use crate::raft::demand::VerifyQueue;
 use crate::raft::departing::Departing;
 use crate::raft::error::StartError;
 use crate::raft::group::{Group, Shared};
+use crate::raft::handover::HandoverRequest;
 use crate::raft::installs::Installs;
 use crate::raft::leading::follow_leadership;
 use crate::raft::log::Log;
@@ -62,6 +63,13 @@ impl Drop for Inner {
 pub struct Groups(pub(super) Arc<Inner>);
 
 impl Groups {
+    /// The requests of this node's transfers of leadership. Only the first caller gets any.
+    pub fn handover_requests(&self) -> mpsc::Receiver<HandoverRequest> {
+        let (sender, receiver) = mpsc::channel(self.count().get().into());
+        self.0.shared.handovers.get_or_init(|| sender);
+        receiver
+    }
+
     /// Recovers every group that is on this node's disk. With `founds_cluster`, also creates the missing groups with
     /// this node as their only voter; this is only for a new cluster. The receiver gets each hosted group with tasks
     /// once, including groups that are hosted later.

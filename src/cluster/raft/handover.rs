@@ -2,10 +2,9 @@
 //! `fire/handover.rs` describes the protocol, and `router/handover.rs` has its requests.
 
 use serde::{Deserialize, Serialize};
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::oneshot;
 
-use crate::raft::group::Group;
-use crate::raft::groups::Groups;
+use crate::raft::fires::FireGuard;
 use xcron_core::op::Settle;
 use xcron_core::target::Target;
 use xcron_types::id::{GroupId, NodeId, TaskKey};
@@ -24,8 +23,9 @@ pub struct OpenAttempt {
 
 /// Keeps this node from running the tasks for which a former leader has an attempt in flight.
 pub trait AttemptHolder: Send + Sync {
-    /// Begins or renews the holds for the `open` attempts, and ends those for the `ended` ones.
-    fn hold(&self, group: &Group, open: &[OpenAttempt], ended: &[OpenAttempt]);
+    /// Begins or renews the holds for the `open` attempts, and ends those for the `ended` ones. Each hold keeps a guard
+    /// from `begin_fire`.
+    fn hold(&self, group: GroupId, open: &[OpenAttempt], ended: &[OpenAttempt], begin_fire: &dyn Fn() -> FireGuard);
 
     /// Whether this node waits for the outcome in `settle`, and so has not repeated its attempt.
     fn awaits(&self, group: GroupId, settle: &Settle) -> bool;
@@ -48,35 +48,4 @@ pub struct HandoverRequest {
     pub step: HandoverStep,
     /// Gets whether the successor has confirmed the step.
     pub is_done: oneshot::Sender<bool>,
-}
-
-impl Groups {
-    /// The requests of this node's transfers of leadership. Only the first caller gets any.
-    pub fn handover_requests(&self) -> mpsc::Receiver<HandoverRequest> {
-        let (sender, receiver) = mpsc::channel(self.count().get().into());
-        self.0.shared.handovers.get_or_init(|| sender);
-        receiver
-    }
-}
-
-impl Group {
-    /// Returns whether the node `to` has confirmed the step.
-    pub(crate) async fn hand_over_attempts(&self, to: NodeId, step: HandoverStep) -> bool {
-        let Some(requests) = self.0.shared.handovers.get() else {
-            return false;
-        };
-
-        let (is_done, reply) = oneshot::channel();
-        let request = HandoverRequest {
-            group: self.id(),
-            to,
-            step,
-            is_done,
-        };
-        requests.send(request).await.is_ok() && reply.await == Ok(true)
-    }
-
-    pub(crate) fn attempt_holder(&self) -> Option<&dyn AttemptHolder> {
-        self.parts().hook.attempt_holder()
-    }
 }

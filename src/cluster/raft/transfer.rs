@@ -8,10 +8,12 @@
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
+use tokio::sync::oneshot;
+
 use crate::raft::error::ChangeError;
 use crate::raft::fires::FireGuard;
 use crate::raft::group::Group;
-use crate::raft::handover::HandoverStep;
+use crate::raft::handover::{AttemptHolder, HandoverRequest, HandoverStep};
 use xcron_types::id::NodeId;
 
 /// How long one try of a planned transfer waits until no callback is in flight. It is short because the plan may name
@@ -158,4 +160,26 @@ impl Group {
 
 fn in_flight() -> ChangeError {
     ChangeError("in-flight callbacks did not finish in time: this node remains the leader for now".into())
+}
+
+impl Group {
+    /// Returns whether the node `to` has confirmed the step.
+    pub(crate) async fn hand_over_attempts(&self, to: NodeId, step: HandoverStep) -> bool {
+        let Some(requests) = self.0.shared.handovers.get() else {
+            return false;
+        };
+
+        let (is_done, reply) = oneshot::channel();
+        let request = HandoverRequest {
+            group: self.id(),
+            to,
+            step,
+            is_done,
+        };
+        requests.send(request).await.is_ok() && reply.await == Ok(true)
+    }
+
+    pub(crate) fn attempt_holder(&self) -> Option<&dyn AttemptHolder> {
+        self.parts().hook.attempt_holder()
+    }
 }

@@ -20,7 +20,7 @@ requests! { |replicas, group|
     Hold(id: GroupId, open: Vec<OpenAttempt>, ended: Vec<OpenAttempt>) -> () {
         wire: ([40, 0], [40, 0]),
         to: (Route::Nearest, id),
-        serve: holder_of(group)?.hold(group, open, ended),
+        serve: holder_of(group)?.hold(group.id(), open, ended, &|| group.begin_fire()),
     }
     /// `entry` has the operations that the former leader would have proposed.
     RecordOutcomes(id: GroupId, entry: Vec<u8>) -> Vec<Reply> {
@@ -63,7 +63,8 @@ async fn record_outcomes(group: &Group, entry: &[u8]) -> Result<Vec<Reply>, Refu
     // An operation that parks a run belongs to the outcome before it.
     let is_park = |op: &Op<'_>| matches!(op, Op::Tracking(op) if matches!(**op, TrackingOp::Park(_)));
     let outcomes = ops.chunk_by_mut(|_, next| is_park(next));
-    let replies = try_join_all(Vec::from_iter(outcomes.map(|outcome| record_outcome(group, outcome)))).await?;
+    let proposals: Vec<_> = outcomes.map(|outcome| record_outcome(group, outcome)).collect();
+    let replies = try_join_all(proposals).await?;
     Ok(replies.concat())
 }
 

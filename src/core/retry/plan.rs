@@ -324,6 +324,7 @@ impl RetryPlan {
 
 /// When a persistent run is tried again: by itself, after a recovery of its receiver, or as a test of the receiver.
 #[derive(Clone, Copy)]
+#[expect(clippy::struct_field_names, reason = "each name has its unit")]
 struct Pace {
     retry_ms: u64,
     not_before_ms: u64,

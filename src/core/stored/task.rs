@@ -210,11 +210,9 @@ impl<'a> From<&'a Definition> for DefinitionRecord<'a> {
         let at_most_once = *delivery != Delivery::default();
         sections.put(DELIVERY, at_most_once.then(|| DeliveryV1::from(*delivery)));
         sections.put(TIMEOUT, (*timeout_ms != 0).then_some(*timeout_ms));
-        let method = *method as u8;
-        sections.put(METHOD, (method != 0).then_some(method));
+        sections.put(METHOD, Some(*method as u8).filter(|ordinal| *ordinal != 0));
         sections.put(HEADERS, (!headers.is_empty()).then_some(headers));
-        let form = *form as u8;
-        sections.put(BODY_FORM, (form != 0).then_some(form));
+        sections.put(BODY_FORM, Some(*form as u8).filter(|ordinal| *ordinal != 0));
         sections.put(CONTENT_TYPE, content_type.as_ref());
         sections.put(SUCCESS, (!success.0.is_empty()).then_some(&success.0));
         sections.put(RETRY, retry.as_ref().and_then(counted_retry));

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use self::slow::SLOW_AFTER;
 use crate::dispatch::attempt_report::{AttemptReport, Blocked, NextStep, Requeue};
+use crate::dispatch::concurrent::may_overlap;
 use crate::dispatch::loaded_task::{AttemptOutcome, LoadedTask};
 use crate::dispatch::read::Step;
 use crate::dispatch::record::is_acceptance;
@@ -64,19 +65,16 @@ impl Dispatcher {
             } else {
                 None
             };
-            let outcome = match attempt.skip {
-                Some(reason) => self.skip_record(fire, &task, attempt, reason).into(),
-                None => {
-                    let attempted = if self.may_overlap(group, fire, &task) {
-                        Box::pin(self.attempt_concurrently(group, fire, &task, attempt)).await
-                    } else {
-                        self.attempt(group, fire, &task, attempt).await
-                    };
-                    match attempted {
-                        Ok(outcome) => outcome,
-                        Err(next_step) => return Ok(AttemptReport::without_outcome(next_step)),
-                    }
-                }
+            let attempted = if let Some(reason) = attempt.skip {
+                Ok(self.skip_record(fire, &task, attempt, reason).into())
+            } else if may_overlap(group, fire, &task) {
+                Box::pin(self.attempt_concurrently(group, fire, &task, attempt)).await
+            } else {
+                self.attempt(group, fire, &task, attempt).await
+            };
+            let outcome = match attempted {
+                Ok(outcome) => outcome,
+                Err(next_step) => return Ok(AttemptReport::without_outcome(next_step)),
             };
             // The target may have ended the task. Then nothing else is due.
             if is_last || outcome.settle.result.ends_task() {

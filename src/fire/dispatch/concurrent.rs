@@ -23,7 +23,7 @@ use xcron_core::due::DueAttempt;
 use xcron_core::history::is_upgraded;
 use xcron_core::op::tracking::TrackingOp;
 use xcron_core::op::{EncodedOps, Op, Reply};
-use xcron_core::task::{FireKey, Phase, TaskState};
+use xcron_core::task::{FireKey, LiveFire, Phase, TaskState};
 
 type AttemptResult = Result<AttemptOutcome, NextStep>;
 
@@ -42,13 +42,19 @@ struct Flights<'a> {
     next_start_ms: Option<u64>,
 }
 
-impl Dispatcher {
-    pub(super) fn may_overlap(&self, group: &Group, run: Queued, task: &LoadedTask) -> bool {
-        // An at-most-once task has one claim at a time, and a long job does not keep its request open.
-        let is_plain = !run.is_result && !task.at_most_once && task.job.is_none();
-        task.rules.is_concurrent && is_plain && is_upgraded(group.store().as_ref()) == Ok(true)
-    }
+/// Whether later runs may start while this one is in flight.
+pub(super) fn may_overlap(group: &Group, run: Queued, task: &LoadedTask) -> bool {
+    // An at-most-once task has one claim at a time, and a long job does not keep its request open.
+    let is_plain = !run.is_result && !task.at_most_once && task.job.is_none();
+    task.rules.is_concurrent && is_plain && is_upgraded(group.store().as_ref()) == Ok(true)
+}
 
+/// Whether this node may start runs under the leadership in which `run` began.
+fn leads_for(group: &Group, run: Queued) -> bool {
+    group.may_fire() && group.generation() == run.generation
+}
+
+impl Dispatcher {
     /// Makes an attempt, and those of the task's runs that become due before the last request has ended.
     pub(super) async fn attempt_concurrently(
         &self,
@@ -86,16 +92,12 @@ impl Dispatcher {
             }
 
             // After a transfer of leadership, the first outcome tells the new leader that the task is free.
-            let may_record = flights.in_flight.is_empty() || self.leads_for(group, run);
+            let may_record = flights.in_flight.is_empty() || leads_for(group, run);
             if !may_record || !self.record_all(group, run, &std::mem::take(&mut outcomes)).await {
                 failed_step = Some(NextStep::Requeue);
             }
         }
         Err(failed_step.unwrap_or(REVISIT_AT_ONCE))
-    }
-
-    fn leads_for(&self, group: &Group, run: Queued) -> bool {
-        group.may_fire() && group.generation() == run.generation
     }
 
     /// Returns `false` if the outcomes may not be in the log.
@@ -142,7 +144,7 @@ impl Flights<'_> {
     fn next_start_of(&self, state: &TaskState, next_due_ms: Option<u64>) -> Option<u64> {
         let scheduled_ms = next_due_ms.map(|due_ms| state.start_ms(FireKey::scheduled(due_ms)));
         let waiting = state.live.iter().filter(|live| !self.in_flight.contains(&live.fire));
-        waiting.map(|live| live.at_ms()).chain(scheduled_ms).min()
+        waiting.map(LiveFire::at_ms).chain(scheduled_ms).min()
     }
 
     /// Waits for the end of a request. Returns `None` instead if another run becomes due first, and `may_start` it.
@@ -176,7 +178,7 @@ impl Flights<'_> {
     async fn start_due_run(&mut self) -> Option<()> {
         let (dispatcher, group, run) = (self.dispatcher, self.group, self.ticket);
         let has_limits = dispatcher.0.queues.lock().has_limits(run.flow());
-        if has_limits || !dispatcher.may_start_runs() || !dispatcher.leads_for(group, run) {
+        if has_limits || !dispatcher.may_start_runs() || !leads_for(group, run) {
             return None;
         }
         self.log_begun_run().await?;

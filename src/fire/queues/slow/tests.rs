@@ -1,3 +1,5 @@
+//! Tests that slow requests delay only their own path.
+
 use std::time::Duration;
 
 use crate::queues::slow::{SlowLimits, SlowRequest};
