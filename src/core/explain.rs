@@ -9,7 +9,7 @@ mod retry;
 pub use notes::{notes, unlimited_flow, without_effect};
 pub use periods::opening_dues;
 
-use crate::reason::{NoAnswer, Reason};
+use crate::reason::{Cause, NoAnswer, Reason};
 use crate::task::{
     Bounds, CalendarUse, Dialect, Exclusion, FireKey, Life, LiveFire, LongJob, Outcome, Phase, Schedule, TaskState,
     TaskView, Trigger, Verdict,
@@ -337,7 +337,7 @@ fn next(state: &TaskState, now_ms: u64, language: Language) -> String {
             .with(rfc3339_ms(start_ms))
     } else {
         language
-            .t("Overdue since {}: the run is queued, is waiting for an earlier run, or no node can start it right now.")
+            .t("Overdue since {}: the run is waiting for its response, its turn, an earlier run or its calendar, or no node can start it.")
             .with(due)
     };
     if state.is_touched {
@@ -363,7 +363,9 @@ fn named(fire: FireKey, language: Language) -> Phrase<'static> {
 fn live(live: &LiveFire, state: &TaskState, language: Language) -> String {
     let fire = named(live.fire, language);
     match live.phase {
-        Phase::Queued { .. } => language.t("{} is waiting for its first attempt.").with(fire),
+        Phase::Queued { .. } => language
+            .t("{} is waiting for its first attempt, or for the response to it.")
+            .with(fire),
         Phase::Claimed { .. } => language.t("{} is in progress (at most once).").with(fire),
         Phase::Running { .. } => job(fire, state.jobs.get(live.fire), language),
         Phase::Retrying { reason, .. } => {
@@ -435,6 +437,9 @@ fn with_advice(told: Phrase<'static>, reason: Reason, language: Language) -> Phr
         }
         Reason::Rejected(_) => language
             .t("{} The response's body did not meet callback.success_if, or did not confirm this run of a batch."),
+        Reason::None(NoAnswer::Caused(Cause::ResponseBroken | Cause::ResponseUnfinished)) => {
+            language.t("{} The run is in doubt, because its handler had begun. Check its work before you retry it.")
+        }
         Reason::JobFailed => language.t("{} The job reported a failure."),
         Reason::JobTimeout => language.t("{} The job reported no result within callback.completion.timeout."),
         Reason::HeartbeatLost => language.t("{} The job sent no report within callback.completion.heartbeat."),

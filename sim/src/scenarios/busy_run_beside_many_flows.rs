@@ -17,6 +17,7 @@ const LATE_US: u64 = 1_000_000;
 
 pub(super) fn options(seed: u64) -> Options {
     let mut config = Config::default();
+    config.retry.is_stated = true;
     config.fire.window_tasks_max = 256;
     Options {
         config,

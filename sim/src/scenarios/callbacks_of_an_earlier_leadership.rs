@@ -23,6 +23,7 @@ const ELECTED_MS: u64 = 2_500;
 pub(super) fn options(seed: u64) -> Options {
     let calm = Options::without_faults(seed, 3);
     let mut config = Config::default();
+    config.retry.is_stated = true;
     config.fire.in_flight_per_target_max = u32::try_from(FIRST + LATER - 1).expect("small");
     Options { config, ..calm }
 }

@@ -10,6 +10,7 @@ use crate::options::Options;
 /// The limit of requests in flight is low.
 pub(super) fn options(seed: u64) -> Options {
     let mut config = Config::default();
+    config.retry.is_stated = true;
     config.fire.in_flight_max = 64;
     config.fire.in_flight_per_target_max = 64;
     Options {

@@ -24,6 +24,7 @@ const MOST_US: u64 = 500_000;
 /// Small windows, and a low limit of requests in flight.
 pub(super) fn options(seed: u64) -> Options {
     let mut config = Config::default();
+    config.retry.is_stated = true;
     config.fire.window_tasks_max = 256;
     config.fire.in_flight_max = 64;
     config.fire.in_flight_per_target_max = 64;

@@ -22,6 +22,7 @@ const ALL_TRIED_SECS: u64 = 300;
 
 pub(super) fn options(seed: u64) -> Options {
     let mut config = Config::default();
+    config.retry.is_stated = true;
     config.fire.window_tasks_max = 1_024;
     config.fire.in_flight_max = 256;
     config.connections_max = 16;

@@ -25,6 +25,9 @@ use xcron_core::op::tracking::TrackingOp;
 use xcron_core::op::{EncodedOps, Op, Reply};
 use xcron_core::task::{FireKey, LiveFire, Phase, TaskState};
 
+/// A run that is already due waits this long for the request before it, so that a quick handler gets a backlog in order.
+const HEAD_START_MS: u64 = 250;
+
 type AttemptResult = Result<AttemptOutcome, NextStep>;
 
 /// The requests of one task that are in flight.
@@ -132,7 +135,9 @@ impl Flights<'_> {
             self.unlogged = Some((attempt, state.revision));
         }
         self.in_flight.push(attempt.fire);
-        self.next_start_ms = self.next_start_of(state, attempt.next_due_ms);
+        let head_start_end_ms = self.dispatcher.0.parts.trusted_clock.best_ms() + HEAD_START_MS;
+        let next_start_ms = self.next_start_of(state, attempt.next_due_ms);
+        self.next_start_ms = next_start_ms.map(|at_ms| at_ms.max(head_start_end_ms));
 
         task.has_permit = *self.permit_holder.get_or_insert(attempt.fire) == attempt.fire;
         let (dispatcher, group, run) = (self.dispatcher.clone(), self.group.clone(), self.ticket);

@@ -97,3 +97,16 @@ async fn stating_allow_gives_a_task_of_the_original_api_each_due_time() {
     outage.node.types("task update t --overlap allow", 0, "");
     assert_eq!(outage.runs_after_paused_flow().await, 5);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_health_report_says_when_a_run_with_a_failing_handler_is_sent_again() {
+    let outage = Outage::begin().await;
+    outage.shop.respond(500, 0);
+    outage.type_task("--after 1s");
+    outage.node.advance("10h");
+    outage.node.types(
+        "check --details",
+        0,
+        "another request to its path succeeds, or else by 20",
+    );
+}

@@ -199,11 +199,16 @@ fn mark_retries_as_recovering(items: &mut [UnfinishedWork], task: &Task, state: 
 
         // The node's settings may replace the default with a policy that parks no run.
         let backoff_end_ms = long_backoff_end_ms(state, item.fire, now_ms);
-        let is_parked = state.tracking.parked.iter().any(|parked| parked.fire == item.fire);
-        let may_be_fixed = task.definition.retry.is_none() && backoff_end_ms.is_some() && !is_parked;
+        let parked = state.tracking.parked.iter().find(|parked| parked.fire == item.fire);
+        let may_be_fixed = task.definition.retry.is_none() && backoff_end_ms.is_some() && parked.is_none();
 
         if RetryPlan::of(&task.definition, None).is_persistent() && !may_be_fixed {
-            item.cause = Cause::Recovering { reason, backoff_end_ms };
+            let distant = parked.filter(|parked| !state.resumes_promptly(parked));
+            item.cause = Cause::Recovering {
+                reason,
+                backoff_end_ms,
+                distant_attempt_ms: distant.map(|parked| parked.retry_ms),
+            };
         }
     }
 }

@@ -37,6 +37,8 @@ pub(crate) enum Cause {
         reason: Reason,
         /// The end of a long wait that no repair shortens, as after `Retry-After` or a timeout.
         backoff_end_ms: Option<u64>,
+        /// The planned attempt, if the run will not soon test its receiver by itself.
+        distant_attempt_ms: Option<u64>,
     },
     Paused,
     FlowPaused(String),
@@ -159,7 +161,15 @@ impl UnfinishedWork {
                 format!("being retried after {}", in_words(*reason)),
                 retry(),
             ),
-            Cause::Recovering { reason, backoff_end_ms } => ("retrying", recovering(*reason, *backoff_end_ms), retry()),
+            Cause::Recovering {
+                reason,
+                backoff_end_ms,
+                distant_attempt_ms,
+            } => (
+                "retrying",
+                recovering(*reason, *backoff_end_ms, *distant_attempt_ms),
+                retry(),
+            ),
             Cause::Paused => ("paused", "the task is paused".into(), task_command("task resume")),
             Cause::FlowPaused(flow) => (
                 "flow_paused",
@@ -225,12 +235,18 @@ fn in_words(reason: Reason) -> Cow<'static, str> {
     }
 }
 
-fn recovering(reason: Reason, backoff_end_ms: Option<u64>) -> String {
-    let reason = in_words(reason);
-    let text = format!("being retried after {reason}, and resumes by itself once the receiver works");
-    match backoff_end_ms {
-        Some(until_ms) => format!("{text}, but not before {}", local_time(until_ms, None)),
-        None => text,
+fn recovering(reason: Reason, backoff_end_ms: Option<u64>, distant_attempt_ms: Option<u64>) -> String {
+    let text = format!("being retried after {}, and resumes by itself", in_words(reason));
+    match (backoff_end_ms, distant_attempt_ms) {
+        (Some(until_ms), _) => format!(
+            "{text} once the receiver works, but not before {}",
+            local_time(until_ms, None)
+        ),
+        (None, Some(at_ms)) => format!(
+            "{text} when another request to its path succeeds, or else by {}",
+            local_time(at_ms, None)
+        ),
+        (None, None) => format!("{text} once the receiver works"),
     }
 }
 
