@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::Method;
 use serde_json::json;
+use tokio::net::TcpListener;
 
 use crate::clock::WrongClock;
 use crate::failures::Setup;
@@ -405,4 +406,21 @@ async fn only_a_stated_allow_starts_runs_beside_a_request_in_flight() {
     })
     .await;
     assert_eq!(sink.of("stated").len(), 4);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_stops_although_the_runs_of_a_task_always_overlap() {
+    let shop = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let url = format!("http://{}/", shop.local_addr().expect("an address"));
+    let place = Place::new();
+    let node = place.node().start().await;
+    let task = json!({"schedule": {"every": "1s"}, "overlap": "allow", "callback": {"url": url, "timeout": "4s"}});
+    node.client().update("t", None, task.to_string()).await.done();
+
+    // The shop never responds, so each request lasts for four due times.
+    let mut connections = Vec::new();
+    while connections.len() < 4 {
+        connections.push(shop.accept().await.expect("a connection"));
+    }
+    assert!(node.terminate().await.status.success());
 }

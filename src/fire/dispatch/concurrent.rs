@@ -182,8 +182,11 @@ impl Flights<'_> {
     /// Starts the task's next run, if it is due and has room. `None` means that no further run may start.
     async fn start_due_run(&mut self) -> Option<()> {
         let (dispatcher, group, run) = (self.dispatcher, self.group, self.ticket);
-        let has_limits = dispatcher.0.queues.lock().has_limits(run.flow());
-        if has_limits || !dispatcher.may_start_runs() || !leads_for(group, run) {
+        let must_queue = {
+            let queues = dispatcher.0.queues.lock();
+            queues.has_limits(run.flow()) || queues.is_winding_down()
+        };
+        if must_queue || !dispatcher.may_start_runs() || !leads_for(group, run) {
             return None;
         }
         self.log_begun_run().await?;

@@ -371,6 +371,10 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         responded.is_some_and(|(other, at)| other != path && began < at + RESPONSE_TRUSTED_FOR)
     }
 
+    pub(crate) fn is_winding_down(&self) -> bool {
+        self.is_winding_down
+    }
+
     /// Starts nothing more on any path that is or becomes slow, so that a moment without slow requests comes.
     pub(crate) fn wind_down(&mut self) {
         self.is_winding_down = true;
