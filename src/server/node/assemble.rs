@@ -70,20 +70,9 @@ impl Node {
         let origins = MemberOrigins::new(&config, &world);
         let shared = (&space, report_urls(&config, &world, secret, origins.clone()));
         let dispatcher = dispatcher(&config, &world, &groups, &windows, shared, &trusted_clock, &failure);
-        let routes = Routes {
-            direct: call,
-            links: Arc::default(),
-            view: world.view.clone(),
-        };
-        let firing = firing_parts(
-            &config,
-            &world,
-            &windows,
-            &dispatcher,
-            &routes,
-            &trusted_clock,
-            &failure,
-        );
+        let routes = routes(&world, call);
+        let senders = (&dispatcher, &routes);
+        let firing = firing_parts(&config, &world, &windows, senders, &trusted_clock, &failure);
         let firing = Firing::start(firing, hosted);
         maintain_store(&config, &world, &groups, &space, &failure, &mut watches);
         let replicas = replicas(&config, &groups, &dispatcher, space.clone(), &trusted_clock);
@@ -429,12 +418,19 @@ fn cluster_loops<P: net::ListenPeers>(
     (loops, moving)
 }
 
+fn routes<P>(world: &World<P>, direct: Arc<dyn Call>) -> Routes {
+    Routes {
+        direct,
+        links: Arc::default(),
+        view: world.view.clone(),
+    }
+}
+
 fn firing_parts<P>(
     config: &Config,
     world: &World<P>,
     windows: &Windows,
-    dispatcher: &Dispatcher,
-    routes: &Routes,
+    (dispatcher, routes): (&Dispatcher, &Routes),
     trusted_clock: &TrustedClock,
     failure: &Failure,
 ) -> firing::FiringParts {

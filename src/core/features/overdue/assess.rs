@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::directory::Directory;
 use crate::features::calendars::waits_for_calendar;
-use crate::features::overdue::item::{Cause, UnfinishedWork};
+use crate::features::overdue::item::{Cause, Resumption, UnfinishedWork};
 use crate::features::periods::owed::unfinished_periods;
 use crate::flow::{governing_flow_keys, parts_of};
 use crate::retry::RetryPlan;
@@ -203,12 +203,12 @@ fn mark_retries_as_recovering(items: &mut [UnfinishedWork], task: &Task, state: 
         let may_be_fixed = task.definition.retry.is_none() && backoff_end_ms.is_some() && parked.is_none();
 
         if RetryPlan::of(&task.definition, None).is_persistent() && !may_be_fixed {
-            let distant = parked.filter(|parked| !state.resumes_promptly(parked));
-            item.cause = Cause::Recovering {
-                reason,
-                backoff_end_ms,
-                distant_attempt_ms: distant.map(|parked| parked.retry_ms),
+            let resumption = match (backoff_end_ms, parked) {
+                (Some(end_ms), _) => Resumption::NotBefore(end_ms),
+                (None, Some(parked)) if !state.resumes_promptly(parked) => Resumption::WithItsPath(parked.retry_ms),
+                (None, _) => Resumption::Promptly,
             };
+            item.cause = Cause::Recovering(reason, resumption);
         }
     }
 }

@@ -32,8 +32,7 @@ impl Assessment<'_> {
 
         // Retries are only an early warning, so they are left out once any work is overdue.
         if overdue.is_empty() {
-            let retrying =
-                self.unfinished_because(|cause| matches!(cause, Cause::Retrying(_) | Cause::Recovering { .. }));
+            let retrying = self.unfinished_because(|cause| matches!(cause, Cause::Retrying(_) | Cause::Recovering(..)));
             findings.extend(self.finding(FindingKind::Retrying, &retrying));
         }
 

@@ -26,6 +26,16 @@ pub(crate) struct UnfinishedWork {
     pub(crate) cause: Cause,
 }
 
+/// When a run with persistent retries resumes after a repair of its receiver.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Resumption {
+    Promptly,
+    /// After a long wait that no repair shortens, as after `Retry-After`.
+    NotBefore(u64),
+    /// When another request shows the repair, and otherwise at this time.
+    WithItsPath(u64),
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Cause {
     /// The run is waiting for its first response, or is queued behind other runs.
@@ -33,13 +43,7 @@ pub(crate) enum Cause {
     Running,
     Retrying(Reason),
     /// Like `Retrying`, but with the persistent policy, so nobody needs to retry the run after a repair.
-    Recovering {
-        reason: Reason,
-        /// The end of a long wait that no repair shortens, as after `Retry-After` or a timeout.
-        backoff_end_ms: Option<u64>,
-        /// The planned attempt, if the run will not soon test its receiver by itself.
-        distant_attempt_ms: Option<u64>,
-    },
+    Recovering(Reason, Resumption),
     Paused,
     FlowPaused(String),
     Held,
@@ -87,7 +91,7 @@ impl Cause {
     pub(super) fn reason(&self) -> Option<Reason> {
         match self {
             Self::Retrying(reason)
-            | Self::Recovering { reason, .. }
+            | Self::Recovering(reason, _)
             | Self::Failed(Outcome { reason, .. })
             | Self::RetriedByClient(Outcome { reason, .. }) => Some(*reason),
             _ => None,
@@ -161,15 +165,7 @@ impl UnfinishedWork {
                 format!("being retried after {}", in_words(*reason)),
                 retry(),
             ),
-            Cause::Recovering {
-                reason,
-                backoff_end_ms,
-                distant_attempt_ms,
-            } => (
-                "retrying",
-                recovering(*reason, *backoff_end_ms, *distant_attempt_ms),
-                retry(),
-            ),
+            Cause::Recovering(reason, resumption) => ("retrying", recovering(*reason, *resumption), retry()),
             Cause::Paused => ("paused", "the task is paused".into(), task_command("task resume")),
             Cause::FlowPaused(flow) => (
                 "flow_paused",
@@ -235,19 +231,16 @@ fn in_words(reason: Reason) -> Cow<'static, str> {
     }
 }
 
-fn recovering(reason: Reason, backoff_end_ms: Option<u64>, distant_attempt_ms: Option<u64>) -> String {
-    let text = format!("being retried after {}, and resumes by itself", in_words(reason));
-    match (backoff_end_ms, distant_attempt_ms) {
-        (Some(until_ms), _) => format!(
-            "{text} once the receiver works, but not before {}",
-            local_time(until_ms, None)
-        ),
-        (None, Some(at_ms)) => format!(
-            "{text} when another request to its path succeeds, or else by {}",
+fn recovering(reason: Reason, resumption: Resumption) -> String {
+    let when = match resumption {
+        Resumption::Promptly => "once the receiver works".to_owned(),
+        Resumption::NotBefore(at_ms) => format!("once the receiver works, but not before {}", local_time(at_ms, None)),
+        Resumption::WithItsPath(at_ms) => format!(
+            "when another request to its path succeeds, or else by {}",
             local_time(at_ms, None)
         ),
-        (None, None) => format!("{text} once the receiver works"),
-    }
+    };
+    format!("being retried after {}, and resumes by itself {when}", in_words(reason))
 }
 
 /// Whether the work of an unsuccessful run may have been done anyway: the run is in doubt, its job timed out, or it was

@@ -1270,7 +1270,7 @@ export interface paths {
         };
         /**
          * Get a signing secret
-         * @description Every name has a secret. It is derived from the cluster secret, the namespace and the name.
+         * @description Every target (scheme, host and port) and every name has a secret in each namespace, which is derived from the cluster secret.
          */
         get: operations["getSecret"];
         put?: never;
@@ -2495,7 +2495,7 @@ export interface components {
             updated_at?: string | null;
             /**
              * Format: date
-             * @description The last date that `holidays` and `workdays` cover. After this date, only `weekend` decides the business days. xcron warns 30 days in advance.
+             * @description The last date that `holidays` and `workdays` cover. Later runs wait until the calendar is extended. xcron warns 30 days in advance.
              */
             valid_until?: string | null;
             /** @description A warning that the calendar is running out of dates. Appears 30 days before `valid_until`, or, without that field, before the first year that has no holidays left. */
@@ -2511,7 +2511,7 @@ export interface components {
             holidays?: string[];
             /**
              * Format: date
-             * @description The last date that `holidays` and `workdays` cover. After this date, only `weekend` decides the business days. xcron warns 30 days in advance.
+             * @description The last date that `holidays` and `workdays` cover. Later runs wait until the calendar is extended. xcron warns 30 days in advance.
              */
             valid_until?: string | null;
             /** @description The days of the week that are not business days, such as `["FRI","SAT"]`. Default: `["SAT","SUN"]`. */
@@ -2571,7 +2571,7 @@ export interface components {
             on_result?: components["schemas"]["OnResult"] | null;
             /** @description Names in `headers` whose values are secret, in addition to those that are recognized by name, such as `authorization`. */
             secret_headers?: string[];
-            /** @description The name of the secret that signs each request, following Standard Webhooks. `xcron secret` prints it. Default: unsigned. */
+            /** @description The name of a secret that signs each request, in place of its target's secret. `xcron secret` prints either. */
             sign_with?: string | null;
             /** @description The response statuses that count as delivered, such as `["2xx", 409]`. Default: `["2xx"]`. */
             success?: (number | string)[] | null;
@@ -2614,7 +2614,7 @@ export interface components {
             on_result?: components["schemas"]["OnResultPatch"] | null;
             /** @description Names in `headers` whose values are secret, in addition to those that are recognized by name, such as `authorization`. */
             secret_headers?: string[] | null;
-            /** @description The name of the secret that signs each request, following Standard Webhooks. `xcron secret` prints it. Default: unsigned. */
+            /** @description The name of a secret that signs each request, in place of its target's secret. `xcron secret` prints either. */
             sign_with?: string | null;
             /** @description The response statuses that count as delivered, such as `["2xx", 409]`. Default: `["2xx"]`. */
             success?: (number | string)[] | null;
@@ -2832,7 +2832,7 @@ export interface components {
         /** @description The limits of a long job. */
         Completion: {
             /**
-             * @description How long the job may go without a report before it fails with `heartbeat_lost`: from `1s` to `timeout`. Default: no limit.
+             * @description How long the job may go without a report before it fails with `heartbeat_lost`: from `1s` to `timeout`. Default: what the job's reports declare, which is a minute for the worker and the SDKs, or else no limit.
              * @example 90s
              * @example 1h30m
              */
@@ -2849,7 +2849,7 @@ export interface components {
         /** @description A merge patch of `callback.completion`. */
         CompletionPatch: {
             /**
-             * @description How long the job may go without a report before it fails with `heartbeat_lost`: from `1s` to `timeout`. Default: no limit.
+             * @description How long the job may go without a report before it fails with `heartbeat_lost`: from `1s` to `timeout`. Default: what the job's reports declare, which is a minute for the worker and the SDKs, or else no limit.
              * @example 90s
              * @example 1h30m
              */
@@ -2884,7 +2884,7 @@ export interface components {
             };
             /** @description A display name of up to 128 characters. It need not be unique. */
             name?: string | null;
-            /** @description How a failed run is retried: `persistent` (for three days, resuming as soon as the receiver works again), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings. */
+            /** @description How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three days, with at most 25 attempts that reach the handler. */
             retry?: components["schemas"]["RetryPreset"] | components["schemas"]["Retry"] | null;
             /** @description Your id for the task. Default: a generated UUID. */
             task_id?: string;
@@ -2911,7 +2911,7 @@ export interface components {
             on_result?: components["schemas"]["OnResult"] | null;
             /** @description Names in `headers` whose values are secret, in addition to those that are recognized by name, such as `authorization`. */
             secret_headers?: string[];
-            /** @description The name of the secret that signs each request, following Standard Webhooks. `xcron secret` prints it. Default: unsigned. */
+            /** @description The name of a secret that signs each request, in place of its target's secret. `xcron secret` prints either. */
             sign_with?: string | null;
             /** @description The response statuses that count as delivered, such as `["2xx", 409]`. Default: `["2xx"]`. */
             success?: (number | string)[] | null;
@@ -2991,7 +2991,7 @@ export interface components {
              * @example 1h30m
              */
             retention?: string | null;
-            /** @description How a failed run is retried: `persistent` (for three days, resuming as soon as the receiver works again), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings. */
+            /** @description How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three days, with at most 25 attempts that reach the handler. */
             retry?: components["schemas"]["RetryPreset"] | components["schemas"]["Retry"] | null;
             /** @description When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`. */
             schedule: components["schemas"]["Schedule"];
@@ -3036,7 +3036,7 @@ export interface components {
              * @example 1h30m
              */
             retention?: string | null;
-            /** @description How a failed run is retried: `persistent` (for three days, resuming as soon as the receiver works again), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings. */
+            /** @description How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three days, with at most 25 attempts that reach the handler. */
             retry?: components["schemas"]["RetryPreset"] | components["schemas"]["RetryPatch"] | null;
             /** @description When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`. */
             schedule?: components["schemas"]["Schedule"] | null;
@@ -3727,7 +3727,7 @@ export interface components {
         /** @description How to handle runs that could not start on time. */
         Misfire: {
             /**
-             * @description Skip a run that would start more than this after its due time, up to `365d`. Default: no limit.
+             * @description Skip a run that would start more than this after its due time, up to `365d`. Runs are then retried only for ten minutes by default. Default: no limit.
              * @example 90s
              * @example 1h30m
              */
@@ -3738,7 +3738,7 @@ export interface components {
         /** @description A merge patch of `misfire`. */
         MisfirePatch: {
             /**
-             * @description Skip a run that would start more than this after its due time, up to `365d`. Default: no limit.
+             * @description Skip a run that would start more than this after its due time, up to `365d`. Runs are then retried only for ten minutes by default. Default: no limit.
              * @example 90s
              * @example 1h30m
              */
@@ -3852,7 +3852,7 @@ export interface components {
              * @example 1h30m
              */
             retention?: string | null;
-            /** @description How a failed run is retried: `persistent` (for three days, resuming as soon as the receiver works again), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings. */
+            /** @description How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three days, with at most 25 attempts that reach the handler. */
             retry?: components["schemas"]["RetryPreset"] | components["schemas"]["Retry"] | null;
             /** @description When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`. */
             schedule: components["schemas"]["Schedule"];
@@ -4432,6 +4432,8 @@ export interface components {
              * @description The value of the placeholder `last_success`.
              */
             last_success?: string | null;
+            /** @description The former origins of `callback.url`, whose secrets also sign its requests. */
+            moved_from?: string[];
             /** @description The number of runs that already count towards `max_runs`. */
             runs?: number | null;
         };
@@ -5193,7 +5195,7 @@ export interface components {
         };
         /** @description The secrets with which receivers verify the signatures of callbacks. */
         SigningSecrets: {
-            /** @description The name that tasks use in `callback.sign_with`. */
+            /** @description The receiver's scheme, host and port, or the name that tasks use in `callback.sign_with`. */
             name: string;
             /** @description The namespace of the tasks that these secrets sign. */
             namespace: string;
@@ -5356,7 +5358,7 @@ export interface components {
              * @example 1h30m
              */
             retention?: string | null;
-            /** @description How a failed run is retried: `persistent` (for three days, resuming as soon as the receiver works again), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: the node's `retry` settings. */
+            /** @description How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three days, with at most 25 attempts that reach the handler. */
             retry?: components["schemas"]["RetryPreset"] | components["schemas"]["Retry"] | null;
             /** @description Runs that are waiting for their next attempt. */
             retrying: components["schemas"]["RetryingRun"][];
@@ -8851,7 +8853,7 @@ export interface operations {
                  */
                 open?: boolean;
                 /**
-                 * @description Only runs of the task with this id. All of them are returned on one page.
+                 * @description Only runs of the task with this id. A page then has up to several thousand runs.
                  * @example clearing
                  */
                 task?: string;
@@ -10299,7 +10301,13 @@ export interface operations {
     reportJob: {
         parameters: {
             query?: never;
-            header?: never;
+            header?: {
+                /**
+                 * @description The seconds without a report after which the job counts as dead. It applies if the task has no `completion.heartbeat`.
+                 * @example 60
+                 */
+                "xcron-job-heartbeat"?: string;
+            };
             path: {
                 /**
                  * @description The last part of the path in `xcron-report-url`.
@@ -10633,7 +10641,7 @@ export interface operations {
             header?: never;
             path: {
                 /**
-                 * @description The name that tasks use in `callback.sign_with`.
+                 * @description The receiver's URL, with slashes written as `%2F`, or the name that tasks use in `callback.sign_with`.
                  * @example billing
                  */
                 name: string;
@@ -14283,8 +14291,8 @@ export interface operations {
                 "webhook-id": string;
                 /** @description The start of the attempt, in Unix seconds. */
                 "webhook-timestamp": string;
-                /** @description Standard Webhooks signatures, separated by spaces. Only with `callback.sign_with`. */
-                "webhook-signature"?: string;
+                /** @description Standard Webhooks signatures, separated by spaces. */
+                "webhook-signature": string;
                 /** @description The namespace of the tasks. */
                 "xcron-namespace": string;
                 /** @description The number of runs in the body. */
@@ -14327,8 +14335,8 @@ export interface operations {
                 "webhook-id": string;
                 /** @description The start of the attempt, in Unix seconds. */
                 "webhook-timestamp": string;
-                /** @description Standard Webhooks signatures, separated by spaces. Only with `callback.sign_with`. */
-                "webhook-signature"?: string;
+                /** @description Standard Webhooks signatures, separated by spaces. */
+                "webhook-signature": string;
                 /** @description The id of the task. */
                 "xcron-task-id": string;
                 /** @description The namespace of the task. */
@@ -14454,8 +14462,8 @@ export interface operations {
                 "webhook-id": string;
                 /** @description The start of the attempt, in Unix seconds. */
                 "webhook-timestamp": string;
-                /** @description Standard Webhooks signatures, separated by spaces. Only with `callback.sign_with`. */
-                "webhook-signature"?: string;
+                /** @description Standard Webhooks signatures, separated by spaces. */
+                "webhook-signature": string;
                 /** @description The id of the task. */
                 "xcron-task-id": string;
                 /** @description The namespace of the task. */

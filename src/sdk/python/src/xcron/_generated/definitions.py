@@ -38,7 +38,7 @@ class Completion(TypedDict):
 
     heartbeat: NotRequired[str | timedelta | None]
     """How long the job may go without a report before it fails with `heartbeat_lost`: from `1s` to `timeout`.
-    Default: no limit."""
+    Default: what the job's reports declare, which is a minute for the worker and the SDKs, or else no limit."""
     rerun: NotRequired[bool | None]
     """Whether a job that was accepted and has failed is tried again, according to the task's `retry`. Default:
     `false`."""
@@ -57,7 +57,7 @@ class CompletionPatch(TypedDict):
 
     heartbeat: NotRequired[str | timedelta | None]
     """How long the job may go without a report before it fails with `heartbeat_lost`: from `1s` to `timeout`.
-    Default: no limit."""
+    Default: what the job's reports declare, which is a minute for the worker and the SDKs, or else no limit."""
     rerun: NotRequired[bool | None]
     """Whether a job that was accepted and has failed is tried again, according to the task's `retry`. Default:
     `false`."""
@@ -190,6 +190,8 @@ class Progress(TypedDict):
     """When the original task was created. An interval without `anchor` counts from then."""
     last_success: NotRequired[str | datetime | None]
     """The value of the placeholder `last_success`."""
+    moved_from: NotRequired[Sequence[str]]
+    """The former origins of `callback.url`, whose secrets also sign its requests."""
     runs: NotRequired[int | None]
     """The number of runs that already count towards `max_runs`."""
 
@@ -204,7 +206,8 @@ class Misfire(TypedDict):
     """How to handle runs that could not start on time."""
 
     grace: NotRequired[str | timedelta | None]
-    """Skip a run that would start more than this after its due time, up to `365d`. Default: no limit."""
+    """Skip a run that would start more than this after its due time, up to `365d`. Runs are then retried only for
+    ten minutes by default. Default: no limit."""
     policy: NotRequired[MisfirePolicy | None]
     """Which missed runs of a recurring task still start: `latest` (default), `skip` for none, or `all`."""
 
@@ -213,7 +216,8 @@ class MisfirePatch(TypedDict):
     """A merge patch of `misfire`."""
 
     grace: NotRequired[str | timedelta | None]
-    """Skip a run that would start more than this after its due time, up to `365d`. Default: no limit."""
+    """Skip a run that would start more than this after its due time, up to `365d`. Runs are then retried only for
+    ten minutes by default. Default: no limit."""
     policy: NotRequired[MisfirePolicy | None]
     """Which missed runs of a recurring task still start: `latest` (default), `skip` for none, or `all`."""
 
@@ -306,8 +310,7 @@ class Callback(TypedDict):
     """Names in `headers` whose values are secret, in addition to those that are recognized by name, such as
     `authorization`."""
     sign_with: NotRequired[str | None]
-    """The name of the secret that signs each request, following Standard Webhooks. `xcron secret` prints it.
-    Default: unsigned."""
+    """The name of a secret that signs each request, in place of its target's secret. `xcron secret` prints either."""
     success: NotRequired[Sequence[int | str] | None]
     """The response statuses that count as delivered, such as `["2xx", 409]`. Default: `["2xx"]`."""
     success_if: NotRequired[SuccessIf | None]
@@ -356,8 +359,7 @@ class CallbackPatch(TypedDict):
     """Names in `headers` whose values are secret, in addition to those that are recognized by name, such as
     `authorization`."""
     sign_with: NotRequired[str | None]
-    """The name of the secret that signs each request, following Standard Webhooks. `xcron secret` prints it.
-    Default: unsigned."""
+    """The name of a secret that signs each request, in place of its target's secret. `xcron secret` prints either."""
     success: NotRequired[Sequence[int | str] | None]
     """The response statuses that count as delivered, such as `["2xx", 409]`. Default: `["2xx"]`."""
     success_if: NotRequired[SuccessIfPatch | None]
@@ -411,9 +413,9 @@ class Definition(TypedDict):
     retention: NotRequired[str | timedelta | None]
     """How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`."""
     retry: NotRequired[RetryPreset | Retry | None]
-    """How a failed run is retried: `persistent` (for three days, resuming as soon as the receiver works again),
-    `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own.
-    Default: the node's `retry` settings."""
+    """How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick`
+    (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three
+    days, with at most 25 attempts that reach the handler."""
     schedule: Schedule
     """When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`."""
 
@@ -466,9 +468,9 @@ class NewTask(TypedDict):
     retention: NotRequired[str | timedelta | None]
     """How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`."""
     retry: NotRequired[RetryPreset | Retry | None]
-    """How a failed run is retried: `persistent` (for three days, resuming as soon as the receiver works again),
-    `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own.
-    Default: the node's `retry` settings."""
+    """How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick`
+    (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three
+    days, with at most 25 attempts that reach the handler."""
     schedule: Schedule
     """When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`."""
 
@@ -512,9 +514,9 @@ class DefinitionPatch(TypedDict):
     retention: NotRequired[str | timedelta | None]
     """How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`."""
     retry: NotRequired[RetryPreset | RetryPatch | None]
-    """How a failed run is retried: `persistent` (for three days, resuming as soon as the receiver works again),
-    `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own.
-    Default: the node's `retry` settings."""
+    """How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick`
+    (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three
+    days, with at most 25 attempts that reach the handler."""
     schedule: NotRequired[Schedule | None]
     """When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`."""
 

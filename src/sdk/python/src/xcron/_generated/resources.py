@@ -27,8 +27,8 @@ class CalendarDefinition(TypedDict):
     holidays: NotRequired[Sequence[str | date]]
     """Dates that are not business days."""
     valid_until: NotRequired[str | date | None]
-    """The last date that `holidays` and `workdays` cover. After this date, only `weekend` decides the business days.
-    xcron warns 30 days in advance."""
+    """The last date that `holidays` and `workdays` cover. Later runs wait until the calendar is extended. xcron
+    warns 30 days in advance."""
     weekend: NotRequired[Sequence[str] | None]
     """The days of the week that are not business days, such as `["FRI","SAT"]`. Default: `["SAT","SUN"]`."""
     workdays: NotRequired[Sequence[str | date]]
@@ -325,8 +325,8 @@ class Calendar(TypedDict):
     updated_at: NotRequired[str | None]
     """When the calendar was last changed. Absent in a dry run."""
     valid_until: NotRequired[str | None]
-    """The last date that `holidays` and `workdays` cover. After this date, only `weekend` decides the business days.
-    xcron warns 30 days in advance."""
+    """The last date that `holidays` and `workdays` cover. Later runs wait until the calendar is extended. xcron
+    warns 30 days in advance."""
     warning: NotRequired[str | None]
     """A warning that the calendar is running out of dates. Appears 30 days before `valid_until`, or, without that
     field, before the first year that has no holidays left."""

@@ -98,7 +98,7 @@ class FailedQuery(TypedDict):
     """List all open failures, including runs that were cancelled or are being retried. Failures whose details a task
     no longer keeps appear as one entry, with `attempts` 0 and their number in `dues`. Defaults to `false`."""
     task: NotRequired[str]
-    """Only runs of the task with this id. All of them are returned on one page."""
+    """Only runs of the task with this id. A page then has up to several thousand runs."""
     all_namespaces: NotRequired[bool]
     """List the runs of every namespace, unless the request or its token specifies a namespace. Defaults to `false`."""
     page_size: NotRequired[int]

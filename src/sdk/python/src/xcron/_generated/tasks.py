@@ -536,9 +536,9 @@ class Task(TypedDict):
     retention: NotRequired[str | None]
     """How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`."""
     retry: NotRequired[RetryPreset | Retry | None]
-    """How a failed run is retried: `persistent` (for three days, resuming as soon as the receiver works again),
-    `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own.
-    Default: the node's `retry` settings."""
+    """How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick`
+    (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three
+    days, with at most 25 attempts that reach the handler."""
     retrying: list[RetryingRun]
     """Runs that are waiting for their next attempt."""
     revision: int
