@@ -28,6 +28,7 @@ pub(crate) mod archive;
 mod auxiliary;
 mod batch;
 mod changes;
+mod declared;
 mod failure_ranges;
 pub(crate) mod failures;
 pub(crate) mod fire;
@@ -215,6 +216,9 @@ impl<V: View> Batch<'_, V> {
 
     /// Removes the record of a task whose retention has passed.
     pub(crate) fn expire(&mut self, key: TaskKey, at_ms: u64) -> Result<Reply, V::Error> {
+        if self.keep_expiring_task_for_owner(key, at_ms)? {
+            return Ok(Reply::Done);
+        }
         self.count_expiring_failures(key, at_ms)?;
         self.drop_expiring_details(key, at_ms)?;
         if self.keep_expiring_task_for_ledger(key, at_ms)? {

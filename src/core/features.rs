@@ -9,5 +9,6 @@ pub mod lost;
 pub mod overdue;
 pub mod periods;
 pub mod recovery;
+pub mod repeats;
 pub mod runs;
 pub mod undelete;

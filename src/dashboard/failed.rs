@@ -14,6 +14,7 @@ use crate::format::{excerpt, grouped};
 use crate::frame::redirect;
 use crate::list::{self, List};
 use crate::visit::{PageResult, Visit};
+use xcron_types::failures::OmissionCause;
 use xcron_types::fires::{FailedFilter, FailedFire, FireInProgress, FireRef, RedriveRequest, RefusedFire};
 use xcron_types::query;
 use xcron_types::runs::{Run, RunFilter};
@@ -231,9 +232,8 @@ fn add_runs_of_selected_groups<'f>(
     // Leave out runs that failed after the page was rendered, because the visitor has not seen them. The form always
     // sends that time as `shown`.
     let rendered_at = visit.instant("shown")?.unwrap_or_default();
-    // A run is "in doubt" if it may have done its work after all, so a retry could do the work twice.
     let may_retry =
-        |fire: &FailedFire| fire.outcome.at <= rendered_at && !fire.outcome.in_doubt && !fire.outcome.redriving;
+        |fire: &FailedFire| fire.outcome.at <= rendered_at && omission(fire).is_none() && !fire.outcome.redriving;
 
     for group in failures.groups(may_retry) {
         let is_selected = visit.fields.all("group").any(|key| key == group.key());
@@ -247,6 +247,15 @@ fn add_runs_of_selected_groups<'f>(
         }
     }
     Ok(())
+}
+
+/// Why a failure is retried only if the visitor selects it by itself, rather than with its group.
+pub(crate) fn omission(failure: &FailedFire) -> Option<OmissionCause> {
+    match failure.omission {
+        _ if failure.outcome.in_doubt => Some(OmissionCause::InDoubt),
+        Some(cause @ (OmissionCause::InDoubt | OmissionCause::Grace)) => Some(cause),
+        _ => None,
+    }
 }
 
 /// The open failures of one task, oldest first.

@@ -39,6 +39,7 @@ struct Tally {
     previously_waiting: u64,
     previously_failed: u64,
     in_doubt: u64,
+    past_grace: u64,
     paused: u64,
     failed_before_range: u64,
     not_retryable: u64,
@@ -58,6 +59,7 @@ impl Tally {
             previously_waiting: count("waiting"),
             previously_failed: count("failed"),
             in_doubt: count("in_doubt"),
+            past_grace: count("grace"),
             paused: count("paused"),
             failed_before_range: count("before_since"),
             not_retryable: count("not_retryable"),
@@ -113,6 +115,7 @@ impl Tally {
             match run.cause {
                 // The run may have done its work already.
                 OmissionCause::InDoubt => self.in_doubt += 1,
+                OmissionCause::Grace => self.past_grace += 1,
                 OmissionCause::Paused => self.paused += 1,
                 // The run last failed before `since`, the start of the requested time range.
                 OmissionCause::BeforeSince => self.failed_before_range += 1,

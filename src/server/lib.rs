@@ -28,6 +28,7 @@
 //! - `tasks:count`: Counts a limited number of tasks.
 //! - `fires:retry`: Searches and writes for about two seconds each, and retries one page of runs.
 //! - `fires:resolve`: Resolves one page of runs.
+//! - `backfill`: Reads one task's history, and makes at most one write for each of 100 due times.
 //! - `cancel-run`, `deletion`, `position`, `request`, `undelete`: Concerns one task.
 //! - `clock`, `secrets`, `export/limits`, `docs`: Reads from memory.
 //! - `clock/advance`, `default-quota`, `backup/complete`, and those under `cluster`: Refuses a team's token

@@ -4,6 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::common::{Label, MissingGroup, Page};
+use crate::failures::OmissionCause;
 use crate::json::{Bounded, Timestamp};
 use crate::limits::{REDRIVES_MAX, URL_BYTES_MAX};
 use crate::named_enum;
@@ -182,6 +183,9 @@ pub struct FailedFire {
     /// The scheme, host and port of the task's callback, to which a retry goes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub target: Option<String>,
+    /// Why a retry by filter leaves the run alone. Absent if it retries the run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub omission: Option<OmissionCause>,
     /// How the run ended.
     #[serde(flatten)]
     pub outcome: Outcome,
@@ -194,6 +198,7 @@ impl FailedFire {
             task,
             namespace,
             target,
+            omission: None,
             outcome,
         }
     }

@@ -13,6 +13,7 @@ use crate::test_clock::start;
 
 mod calendar_end;
 mod kept;
+mod repeats;
 
 pub struct Setup {
     pub node: TestNode,

@@ -321,7 +321,7 @@ fn request(call: &Call) -> (Method, String, String) {
             (Method::POST, format!("/v1/tasks/{id}/touch"), body.to_string())
         }
         Call::Backfill { id, from, to } => {
-            let body = json!({ "from": rfc3339_ms(from * 1_000), "to": rfc3339_ms(to * 1_000) });
+            let body = json!({ "from": rfc3339_ms(from * 1_000), "to": rfc3339_ms(to * 1_000), "again": true });
             (Method::POST, format!("/v1/tasks/{id}/backfill"), body.to_string())
         }
         Call::Redrive { id, fire_id } => {

@@ -2,9 +2,11 @@
 //! the CLI need not duplicate the API's rules.
 
 mod dry_run;
+mod finished;
 mod resources;
 
 use crate::apply::compare::dry_run::DryRunError;
+use crate::apply::compare::finished::STAYS_FINISHED;
 use crate::apply::manifest::{Body, Item, Kind};
 use crate::apply::runs::Runs;
 use crate::resource::found;
@@ -212,8 +214,11 @@ impl Comparer<'_> {
     /// `task` with the stored one, if the two are equivalent.
     async fn compare_task(&self, id: &str, task: &mut TaskSpec) -> Result<Comparison, ComparisonError> {
         self.require_zone_for_fixed_hour(id, &task.schedule).await?;
+        Self::require_owner_for_max_runs(task)?;
 
-        let comparison = match self.dry_run(id, task).await {
+        let dry_run = self.dry_run(id, task).await;
+        let may_have_next_run = !dry_run.as_ref().is_ok_and(|explanation| explanation.next.is_empty());
+        let comparison = match dry_run {
             Ok(explanation) => Comparison::of_dry_run(explanation),
             Err(DryRunError::Request(error)) if self.is_calendar_yet_to_be_created(task, &error) => {
                 // The node cannot tell whether the schedule has expired without its calendar, so check `end_at` here.
@@ -234,6 +239,13 @@ impl Comparer<'_> {
             && let OwnerCheck::Skip(note) = self.check_task_owner(changes)?
         {
             return Ok(Comparison::skipped(note));
+        }
+
+        if let Verdict::Update(changes) = &comparison.verdict
+            && may_have_next_run
+            && self.must_stay_finished(id, changes).await?
+        {
+            return Ok(Comparison::skipped(STAYS_FINISHED.to_owned()));
         }
 
         // Adjust the notes for the user, and reuse the stored callback body if it is equivalent.
@@ -293,12 +305,6 @@ impl Comparer<'_> {
         if !is_new {
             self.keep_stored_body_and_note_ignored_pause(id, task, &mut comparison)
                 .await?;
-        }
-
-        // The cluster forgets a finished task after its retention time, and the next apply then creates it again.
-        if task.schedule.max_runs.is_some() {
-            let note = "with `max_runs`, it starts again once its retention has ended; `end_at` ends it for good";
-            comparison.notes.push(note.to_owned());
         }
         Ok(comparison)
     }
@@ -428,9 +434,6 @@ impl Comparer<'_> {
         let mut notes = side_effects::of_definition(&old, &new);
         if old.callback.headers.iter().any(|(_, value)| value == HIDDEN) {
             notes.push("its secret headers cannot be compared before its calendar exists, so those in the file are listed as changed".to_owned());
-        }
-        if stored.next_due_at.is_none() {
-            notes.push("it has no next run now, and the new schedule may give it one".to_owned());
         }
 
         Ok(Comparison {

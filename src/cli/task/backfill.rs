@@ -1,23 +1,20 @@
-//! `xcron task backfill`: runs a task again for the scheduled times of a past range.
+//! `xcron task backfill`: runs the undone due times of a past range.
 
 use std::time::Duration;
 
-use crate::complain;
-use crate::exit::{Exit, usage};
+use crate::exit::{CliError, Exit, usage};
 use crate::online::Api;
 use crate::output::Show;
 use crate::task::ids::validate_task_id;
-use crate::task::schedule::{in_zone_of, zone};
+use crate::task::schedule::in_zone_of;
 use crate::task::written::report_notes;
 use xcron_client::Response;
-use xcron_schedule::{Day, LocalClock};
 use xcron_types::json::Timestamp;
 use xcron_types::tasks::{BackfillRequest, BackfillResponse, DateOrTime};
-use xcron_types::v1::Schedule;
+use xcron_types::text::counted;
 
 /// How long to wait when the task's queue of runs is full.
 const BUSY_DELAY: Duration = Duration::from_secs(1);
-const DAY_MS: u64 = 86_400_000;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct Backfill {
@@ -29,6 +26,9 @@ pub(super) struct Backfill {
     /// End of the range, exclusive
     #[arg(long, value_name = "DATE|TIME")]
     to: String,
+    /// Give every due time a new run and webhook-id, even if it is done
+    #[arg(long)]
+    again: bool,
     /// Only say what would run
     #[arg(long)]
     dry_run: bool,
@@ -36,64 +36,76 @@ pub(super) struct Backfill {
 
 type RangeResponse = Response<BackfillResponse>;
 
-/// The result of queuing a whole range, which can take several requests.
-struct QueuedRange {
-    /// The number of runs that all the requests have queued.
+/// The totals of the requests for one range.
+#[derive(Default)]
+struct Totals {
     queued: usize,
-    last_response: RangeResponse,
+    done: usize,
+    in_doubt: usize,
+    first_in_doubt: Option<Timestamp>,
+}
+
+impl Totals {
+    fn add(&mut self, response: &BackfillResponse) {
+        self.queued += response.fires;
+        self.done += response.done;
+        self.in_doubt += response.in_doubt.len();
+        self.first_in_doubt = self.first_in_doubt.or(response.in_doubt.first().copied());
+    }
+
+    /// Fails if due times were left out whose work may be undone.
+    fn require_no_doubt(&self) -> anyhow::Result<()> {
+        let Some(first) = self.first_in_doubt else {
+            return Ok(());
+        };
+        let count = counted(self.in_doubt as u64, "due time");
+        let message = format!("left out {count} whose work may be done, beginning with {first}");
+        let advice = "check that at the receiver; then backfill the undone times with --again";
+        Err(CliError::new(Exit::Conflict, message).next(advice).into())
+    }
 }
 
 impl Backfill {
-    /// `xcron task backfill`: queues a run for each of the task's due times in a past range.
+    /// Queues the range. The node takes a limited number of due times in one request, and says where to continue.
     pub(super) async fn run(self, api: &Api, show: Show) -> anyhow::Result<()> {
         let id = validate_task_id(&self.id)?;
         // Parsing may need a request, because a time without an offset is in the task's time zone.
         let from = parse_bound(api, id, "--from", &self.from).await?;
         let to = parse_bound(api, id, "--to", &self.to).await?;
-        let range = BackfillRequest::new(from, to);
+        let mut range = BackfillRequest::new(from, to);
+        range.again = self.again;
 
-        // With `--curl` the request is only printed, so no warning is needed.
-        if !api.prints_curl_commands() {
-            warn_if_run_in_range_is_in_progress(api, id, range).await;
-        }
+        let mut totals = Totals::default();
+        let last_response = loop {
+            let result = self.send_until_accepted(api, id, &range).await;
+            let response = result.map_err(|error| self.with_progress(error, totals.queued, range.from))?;
+            totals.add(&response.value);
 
-        let QueuedRange { queued, last_response } = self.queue_whole_range(api, id, range).await?;
-        let message = self.summary(id, queued, &last_response);
+            match response.value.next_from {
+                Some(next_from) => range.from = DateOrTime::Time(next_from),
+                None => break response,
+            }
+        };
+
         report_notes(&last_response.body);
-        show.done(id, &last_response.body, &message)
+        show.done(id, &last_response.body, &self.summary(id, &totals, &last_response))?;
+        totals.require_no_doubt()
     }
 
     /// Tells the user how many runs of the task `id` were queued, as in "2 runs queued for 2027-03-02, 2027-03-03".
-    fn summary(&self, id: &str, queued: usize, response: &RangeResponse) -> String {
+    fn summary(&self, id: &str, totals: &Totals, response: &RangeResponse) -> String {
         // For a task that processes days, weeks or months, the response names them.
-        let periods = match &response.value.periods {
+        let details = match &response.value.periods {
             Some(labels) if !labels.is_empty() => format!(" for {}", labels.join(", ")),
+            _ if totals.done > 0 => format!(", and {} left out as done or under way", totals.done),
             _ => String::new(),
         };
 
+        let queued = totals.queued;
         if self.dry_run {
-            format!("dry run: {queued} runs would be queued{periods}")
+            format!("dry run: {queued} runs would be queued{details}")
         } else {
-            format!("{queued} runs queued{periods}: 'xcron task history {id}' shows their outcomes")
-        }
-    }
-
-    /// Queues all the runs of `range`. The server takes a limited number at a time, and each response says where the
-    /// next request must start.
-    async fn queue_whole_range(&self, api: &Api, id: &str, mut range: BackfillRequest) -> anyhow::Result<QueuedRange> {
-        let mut queued = 0;
-        loop {
-            let result = self.send_until_accepted(api, id, &range).await;
-            let response = result.map_err(|error| self.with_progress(error, queued, range.from))?;
-            queued += response.value.fires;
-
-            let Some(next_from) = response.value.next_from else {
-                return Ok(QueuedRange {
-                    queued,
-                    last_response: response,
-                });
-            };
-            range.from = DateOrTime::Time(next_from);
+            format!("{queued} runs queued{details}: 'xcron task history {id}' shows their outcomes")
         }
     }
 
@@ -136,46 +148,4 @@ async fn parse_bound(api: &Api, id: &str, flag: &str, text: &str) -> anyhow::Res
         .map_err(|reason| usage(format!("{flag} {text:?} {reason}")))?;
     let time = in_zone_of(api, Some(id), Some(local_time)).await?;
     Ok(DateOrTime::Time(time.unwrap_or_default()))
-}
-
-/// Warns if a run that is due within `range` is still in progress, because the backfill would do its work a second
-/// time. Does nothing if the task cannot be read.
-async fn warn_if_run_in_range_is_in_progress(api: &Api, id: &str, range: BackfillRequest) {
-    let Ok(task) = api.auxiliary_client().tasks().get(id).await else {
-        return;
-    };
-    // If the task processes one period per run, such as a day, the server itself skips the periods in progress.
-    if task.definition.period.is_some() {
-        return;
-    }
-
-    let schedule = &task.definition.schedule;
-    // A date cannot be converted if this program does not know the schedule's time zone. Then skip the warning.
-    let (Some(from), Some(to)) = (to_timestamp(range.from, schedule), to_timestamp(range.to, schedule)) else {
-        return;
-    };
-
-    let running = task.running.iter().map(|run| run.due_at);
-    let retrying = task.retrying.iter().map(|run| run.due_at);
-    let queued = task.queued.iter().map(|run| run.due_at);
-    let due_times = running.chain(retrying).chain(queued);
-
-    if let Some(due) = due_times.filter(|due| (from..to).contains(due)).min() {
-        complain(&format!(
-            "warning: the run due at {due} is still in progress, and this repeats it; 'xcron task cancel-run' stops either"
-        ));
-    }
-}
-
-/// Converts one end of a range as the node does: a date means its midnight in the schedule's time zone. Returns `None`
-/// if this program does not know that zone.
-fn to_timestamp(bound: DateOrTime, schedule: &Schedule) -> Option<Timestamp> {
-    let date = match bound {
-        DateOrTime::Time(time) => return Some(time),
-        DateOrTime::Date(date) => date,
-    };
-
-    let days_since_epoch = Day::of(date.0).0.max(0).unsigned_abs();
-    let clock = LocalClock::new(zone(schedule).unwrap_or("UTC")).ok()?;
-    Some(Timestamp::from_millis(clock.instant_ms(days_since_epoch * DAY_MS)))
 }

@@ -59,7 +59,7 @@ pub(super) struct RetryArgs {
     /// List the runs without retrying them
     #[arg(long)]
     dry_run: bool,
-    /// Also retry the selected runs that are in doubt, whose work may be done already
+    /// Also retry the selected runs whose work may be done: those in doubt, and at-most-once runs that were sent
     #[arg(long, conflicts_with = "run")]
     in_doubt: bool,
     /// The period to retry, such as 2027-03-02

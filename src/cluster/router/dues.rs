@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::router::refusal::Refusal;
 use xcron_core::apply::TimerKind;
+use xcron_core::features::repeats::BulkRetryRules;
 use xcron_core::origin::origin_text;
 use xcron_core::target::Target;
 use xcron_core::task::{Outcome, TaskView};
@@ -62,6 +63,7 @@ pub struct FailedFire {
     pub is_redriven: bool,
     /// If it is in a range of failures, the time under which the index lists that range.
     pub range_ms: Option<u64>,
+    pub retry_rules: BulkRetryRules,
 }
 
 impl Failures {
@@ -111,6 +113,7 @@ impl FailedFire {
                 labels: state.extract.labels.clone(),
                 target: state.target,
                 origin: origin.clone(),
+                retry_rules: BulkRetryRules::of(&task.definition),
             })
     }
 }

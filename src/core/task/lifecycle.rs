@@ -85,6 +85,11 @@ impl Lifecycle {
         self.deletions().last().filter(|last| last.revision == revision)?.fired
     }
 
+    /// Whether an earlier task with this id is known to have been deleted.
+    pub(crate) fn was_ever_deleted(&self) -> bool {
+        !self.deletions().is_empty()
+    }
+
     /// Whether this revision is known to have ended with a delete.
     pub(crate) fn was_deleted(&self, revision: u32) -> bool {
         self.deletions().iter().any(|deletion| deletion.revision == revision)

@@ -17,6 +17,7 @@ pub(super) fn failures(pages: &[Vec<TaskView>], (from, before_ms): (DueCursor, u
             target: view.state.target,
             origin: xcron_core::origin::origin_text(&view.task.definition.callback.url),
             is_redriven: false,
+            retry_rules: xcron_core::features::repeats::BulkRetryRules::of(&view.task.definition),
         };
         view.state.failed.iter().map(fire).collect::<Vec<_>>()
     };

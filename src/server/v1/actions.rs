@@ -1,6 +1,5 @@
 //! The actions on one task: pause, resume, run, touch, skip-next and backfill. None of them changes its definition.
 
-use std::ops::Range;
 use std::time::Duration;
 
 use axum::extract::State;
@@ -11,32 +10,26 @@ use serde::de::DeserializeOwned;
 use crate::auth::audit::Change;
 use crate::http::call::{random_key, write};
 use crate::http::error::ErrorWording;
-use crate::http::input::Query;
 use crate::http::output::WithExtension;
-use crate::http::search::offload_if_slow;
 use crate::http::{
     ApiError, IdempotencyKey, Incoming, Input, Json, NoConditions, Operation, Routes, Signature, TaskInPath, WRITES,
     WithEtag,
 };
-use crate::v1::explain::attach_calendar;
-use crate::v1::reads::read_task;
 use crate::v1::started_run;
 use crate::v1::writes::{RETRY_NEEDS_KEY, bind_key_to_request, check_note, error_wording, error_wording_with_advice};
 use crate::{ApiState, Shared};
-use xcron_cluster::router::Failed;
 use xcron_core::features::periods::notes;
-use xcron_core::features::periods::request::to_backfill;
-use xcron_core::intent::{Condition, Intent, When, Written, dues_to_backfill};
-use xcron_core::task::{Definition, Task, TaskState, TaskView};
-use xcron_schedule::Day;
+use xcron_core::intent::{Condition, Intent, When, Written};
 use xcron_types::id::TaskId;
 use xcron_types::imports::TaskPosition;
-use xcron_types::json::{self, Invalid, Timestamp, malformed, must_be};
-use xcron_types::limits::{REPLAYS_MAX, REQUEST_BYTES_MAX};
+use xcron_types::json::{self, Invalid, Timestamp, malformed};
+use xcron_types::limits::REQUEST_BYTES_MAX;
 use xcron_types::periods::RunPeriod;
 use xcron_types::problem::Code;
-use xcron_types::tasks::{BackfillRequest, BackfillResponse, DateOrTime, EmptyRequest, RunTaskResponse, WriteQuery};
+use xcron_types::tasks::{EmptyRequest, RunTaskResponse};
 use xcron_types::v1::{PauseRequest, TaskRevision, TouchRequest};
+
+mod backfill;
 
 pub(super) fn routes() -> Routes {
     Routes::default()
@@ -46,7 +39,7 @@ pub(super) fn routes() -> Routes {
         .route(&POSITION, position)
         .route(&TOUCH, touch)
         .route(&SKIP_NEXT, skip_next)
-        .route(&BACKFILL, backfill)
+        .route(&backfill::BACKFILL, backfill::backfill)
 }
 
 /// The error codes that every task action can return, besides those of any write.
@@ -258,164 +251,6 @@ static SKIP_NEXT: Operation = Operation {
 async fn skip_next(State(api): Shared, Action(action, _): Action<EmptyRequest, BODY_OPTIONAL>) -> ActionResult {
     let words = action.error_wording_with_retry_warning("skipped");
     action.apply(&api, "skipped", Intent::SkipNext, words).await
-}
-
-static BACKFILL: Operation = Operation {
-    id: "backfill",
-    summary: "Backfill past runs",
-    description: "Queues one more run for each scheduled time in the range. If the range has more than one request can queue, \
-                  continue from `next_from`. A task with `period` runs only the failed and missed periods that begin in the range.",
-    problems: &[WRITES, ACTIONS, &[Code::PeriodConflict]],
-    examples: &[r#"{"from":"2026-02-01T00:00:00Z","to":"2026-02-02T00:00:00Z"}"#],
-    ..Operation::post("/v1/tasks/{id}/backfill")
-};
-
-/// Queues runs for the past due times of a recurring task in `range`. If there are too many for one request,
-/// `next_from` in the response says where to continue.
-async fn backfill(
-    State(api): Shared,
-    Query(query): Query<WriteQuery>,
-    Action(action, range): Action<BackfillRequest, BODY_REQUIRED>,
-) -> Result<WithEtag<Json<BackfillResponse>>, ApiError> {
-    let range_error = || Err(must_be("from", "before `to`").into());
-    // Two timestamps can be compared before the task is read.
-    if matches!((range.from, range.to), (DateOrTime::Time(from), DateOrTime::Time(to)) if from >= to) {
-        return range_error();
-    }
-
-    let id = action.task.clone();
-    let TaskView { mut task, state } = read_task(&api, action.timeout, id.clone()).await?;
-    let is_recurring = task.definition.schedule.is_periodic();
-    if !is_recurring {
-        let message = "only a recurring task can be backfilled; use POST /v1/tasks/{id}/run to run a one-shot again";
-        return Err(ApiError::new(Code::BadSchedule, message));
-    }
-
-    // A plain date needs the task's time zone, so its order can be checked only now.
-    let from_ms = instant_ms(range.from, &task.definition);
-    let to_ms = instant_ms(range.to, &task.definition);
-    if from_ms >= to_ms {
-        return range_error();
-    }
-    // The stored task only names its calendar. Load the calendar's dates, because they affect the due times.
-    attach_calendar(&api, action.timeout, id.namespace(), &mut task.definition.bounds).await?;
-
-    let wording = action.error_wording_with_retry_warning("backfilled");
-    // A ledger records which of the task's periods (days, weeks or months) are done.
-    let plan = if state.ledger.is_some() {
-        plan_period_backfill(&task, &state, from_ms..to_ms, &wording)?
-    } else {
-        plan_due_time_backfill(&api, id.namespace(), task, &state, from_ms..to_ms).await?
-    };
-
-    let mut revision = state.revision;
-    if plan.run_count > 0 && query.dry_run != Some(true) {
-        let intent = Intent::Backfill {
-            from_ms,
-            to_ms: plan.to_ms,
-        };
-        revision = action.write(&api, "backfill", intent, wording).await?.revision;
-    }
-
-    let mut response = BackfillResponse::default();
-    id.id().clone_into(&mut response.id);
-    response.revision = revision;
-    response.fires = plan.run_count;
-    response.next_from = plan.next_from_ms.map(Timestamp::from_millis);
-    response.periods = plan.periods;
-    response.notes.extend(plan.warning);
-    Ok(WithEtag(revision, Json(response)))
-}
-
-/// The part of a backfill that one request queues.
-struct BackfillPlan {
-    run_count: usize,
-    /// The exclusive end of the range to queue, which may be earlier than the requested end.
-    to_ms: u64,
-    /// Where the next request continues, if the range has too many runs for one.
-    next_from_ms: Option<u64>,
-    /// For a task with `period`: the labels of the periods that run.
-    periods: Option<Vec<String>>,
-    warning: Option<String>,
-}
-
-/// Plans the backfill of a task that records which periods (days, weeks or months) are done. Only the failed and missed
-/// periods in `range_ms` run.
-fn plan_period_backfill(
-    task: &Task,
-    state: &TaskState,
-    range_ms: Range<u64>,
-    wording: &ErrorWording,
-) -> Result<BackfillPlan, ApiError> {
-    let to_ms = range_ms.end;
-    let periods = match to_backfill(task, state, range_ms) {
-        Ok(periods) => periods,
-        Err(rejection) => return Err(wording.error(Failed::Rejected(rejection))),
-    };
-    let run_count = periods.len();
-
-    Ok(BackfillPlan {
-        run_count,
-        to_ms,
-        // One request queues all periods, so the client need not continue.
-        next_from_ms: None,
-        periods: Some(periods),
-        warning: (run_count == 0).then(|| NO_PERIOD_TO_BACKFILL.to_owned()),
-    })
-}
-
-/// Plans a backfill with one run for each past due time in `range_ms`, up to the limit for one request.
-async fn plan_due_time_backfill(
-    api: &ApiState,
-    namespace: &str,
-    task: Task,
-    state: &TaskState,
-    range_ms: Range<u64>,
-) -> Result<BackfillPlan, ApiError> {
-    let from_ms = range_ms.start;
-    let mut to_ms = range_ms.end;
-
-    // End the range before the task's next due time. Unless the task is paused, the schedule will still run that due
-    // time, however late it is, so including it would run it twice.
-    if let Some(next_due_ms) = state.next_due_ms
-        && state.pause.is_none()
-    {
-        to_ms = to_ms.min(next_due_ms);
-    }
-    to_ms = to_ms.min(api.clock.wall_ms());
-
-    // Warn if the backfill may repeat work, as when the callback contains the run's date. Get the warning now, because
-    // `task` moves into the search.
-    let warning = notes::of_backfill(&task.definition);
-    let search =
-        move || dues_to_backfill(&task, from_ms, to_ms).map_err(|error| ApiError::new(Code::BadSchedule, error));
-    let due_times = offload_if_slow(api, namespace, search).await?;
-
-    // One request queues at most `REPLAYS_MAX` runs. The next request continues at the due time after those.
-    let next_from_ms = due_times.get(REPLAYS_MAX).copied();
-    Ok(BackfillPlan {
-        run_count: due_times.len().min(REPLAYS_MAX),
-        to_ms: next_from_ms.unwrap_or(to_ms),
-        next_from_ms,
-        periods: None,
-        warning: if due_times.is_empty() { None } else { warning },
-    })
-}
-
-const NO_PERIOD_TO_BACKFILL: &str =
-    "A backfill runs only failed and missed periods, and none that a restore or an import has put in doubt.";
-
-/// Converts one end of a backfill's range to an instant. A date stands for its midnight in the task's time zone.
-fn instant_ms(bound: DateOrTime, definition: &Definition) -> u64 {
-    const DAY_MS: u64 = 86_400_000;
-
-    match bound {
-        DateOrTime::Time(time) => time.as_millis(),
-        DateOrTime::Date(date) => {
-            let days_since_epoch = Day::of(date.0).0.max(0).unsigned_abs();
-            notes::clock_of(definition).map_or(0, |clock| clock.instant_ms(days_since_epoch * DAY_MS))
-        }
-    }
 }
 
 /// The values of an [`Action`]'s `OPENAPI_REQUIRES_BODY`, which affects only the OpenAPI document.

@@ -168,7 +168,9 @@ async fn failed(
     let fires = fires.map(|fire| {
         let (task, namespace) = (fire.task.id().to_owned(), fire.task.namespace().to_owned());
         let outcome = show::open_failure(&fire.outcome, fire.task.key(), fire.is_redriven);
-        FailedFire::new(task, namespace, fire.origin.clone(), outcome)
+        let mut shown = FailedFire::new(task, namespace, fire.origin.clone(), outcome);
+        shown.omission = fire.retry_rules.omission(&fire.outcome, false, api.clock.wall_ms());
+        shown
     });
 
     let mut page = FailedPage::default();

@@ -16,7 +16,6 @@ use crate::v1::writes::{check_note, task_id};
 use crate::{ApiState, Shared};
 use xcron_cluster::router::{FailedFire, Missing};
 use xcron_core::reason::Reason;
-use xcron_core::task::Outcome;
 use xcron_types::failures::{ResolveRequest, ResolveResponse};
 use xcron_types::fires::{FailedFilter, FireRef, RedriveRequest, RedriveResponse, RefusedFire};
 use xcron_types::id::{FireId, Namespace, TaskId};
@@ -43,7 +42,7 @@ pub(super) fn routes() -> Routes {
 static REDRIVE: Operation = Operation {
     id: "redrive",
     summary: "Retry failed runs",
-    description: "Sends failed runs again with their original `webhook-id`. A run that is named by its id and waits for its next attempt gets that attempt now. Each run succeeds or is refused on its own.",
+    description: "Sends failed runs again with their original `webhook-id`. A run that is named by its id and waits for its next attempt gets that attempt now. A filter selects no run that is listed with an `omission`. Each run succeeds or is refused on its own.",
     problems: &[&[Code::Unknown]],
     examples: &[r#"{"since":"2026-01-01T00:00:00Z","dry_run":true}"#],
     ..Operation::post("/v1/fires:redrive")
@@ -60,7 +59,7 @@ struct Selection {
 /// The parameter of a redrive.
 #[derive(serde::Deserialize, schemars::JsonSchema)]
 struct RedriveQuery {
-    /// Let a filter also select the runs that are `in_doubt`, whose work may be done. Defaults to `false`.
+    /// Let a filter also select the runs whose work may be done: those `in_doubt`, and at-most-once runs that were sent. Defaults to `false`.
     #[schemars(example = true)]
     in_doubt: Option<bool>,
 }
@@ -128,11 +127,15 @@ async fn act(
     takes_doubts: bool,
 ) -> Result<RedriveResponse, ApiError> {
     let (is_dry_run, has_filter) = (request.dry_run == Some(true), request.fires.is_none());
-    // A count of failures that are no longer kept can only be resolved.
-    let takes = |failure: &Outcome| {
-        failure.reason != Reason::WaitingForParent
-            && (note.is_some() || !failure.is_count())
-            && (takes_doubts || !failure.is_in_doubt())
+    let now_ms = api.clock.wall_ms();
+    let takes = |FailedFire {
+                     outcome, retry_rules, ..
+                 }: &FailedFire| {
+        if note.is_some() {
+            outcome.reason != Reason::WaitingForParent
+        } else {
+            retry_rules.omission(outcome, takes_doubts, now_ms).is_none()
+        }
     };
     let selection = within(limit, select(api, namespace, request, &takes)).await;
     let selection = selection.ok_or_else(|| timed_out(limit, "could not read the failed runs", "retry"))??;
@@ -177,7 +180,7 @@ async fn select(
     api: &ApiState,
     namespace: Namespace,
     request: RedriveRequest,
-    takes: &(dyn Fn(&Outcome) -> bool + Sync),
+    takes: &(dyn Fn(&FailedFire) -> bool + Sync),
 ) -> Result<Selection, ApiError> {
     let RedriveRequest {
         fires,
@@ -229,7 +232,7 @@ async fn by_filter(
     wanted: &Wanted,
     limit: usize,
     token: Option<String>,
-    takes: &(dyn Fn(&Outcome) -> bool + Sync),
+    takes: &(dyn Fn(&FailedFire) -> bool + Sync),
 ) -> Result<Selection, ApiError> {
     let tokens = wanted.tokens(api);
     // Runs that fail from now on are left out. Otherwise the pages would never end while the target is down.

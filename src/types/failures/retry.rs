@@ -30,7 +30,7 @@ pub struct RetryRunsRequest {
     /// Only open failures from before this time, and waiting runs that were due before it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<Timestamp>,
-    /// Also retry the runs that are in doubt, whose work may be done. Defaults to `false`.
+    /// Also retry the runs whose work may be done: those in doubt, and at-most-once runs that were sent. Defaults to `false`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub in_doubt: bool,
     /// Only list the runs. Defaults to `false`.
@@ -104,7 +104,7 @@ named_enum! {
     /// Why a retry has left an unfinished run as it is.
     #[non_exhaustive]
     pub enum OmissionCause {
-        /// The run's work may be done already.
+        /// The run's work may be done already. That includes an at-most-once run that was sent.
         InDoubt = "in_doubt",
         /// The task is paused, which holds the run's next attempt.
         Paused = "paused",
@@ -114,6 +114,8 @@ named_enum! {
         TooOld = "too_old",
         /// The run is waiting for its next attempt, but last failed before `since`.
         BeforeSince = "before_since",
+        /// The task's `misfire.grace` has passed since the run was due.
+        Grace = "grace",
         _ => Unknown,
     }
 }

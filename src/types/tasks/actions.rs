@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::json::{Date, Timestamp};
+use crate::json::{Date, Timestamp, is_default};
 
 /// The optional body of an action that has no fields.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -36,7 +36,7 @@ pub struct StartedRun {
     pub due_at: Timestamp,
 }
 
-/// Repeats the scheduled runs of a past time range. For a task with `period`, runs the failed and missed periods that
+/// Runs the undone due times of a past time range. For a task with `period`, runs the failed and missed periods that
 /// begin in the range.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields)]
@@ -46,12 +46,15 @@ pub struct BackfillRequest {
     pub from: DateOrTime,
     /// The end of the range, exclusive.
     pub to: DateOrTime,
+    /// Give every due time a new run and `webhook-id`, even if it is done. Not with `period`. Defaults to `false`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub again: bool,
 }
 
 impl BackfillRequest {
     /// A request for the range from `from` until `to`.
     pub fn new(from: DateOrTime, to: DateOrTime) -> Self {
-        Self { from, to }
+        Self { from, to, again: false }
     }
 }
 
@@ -89,6 +92,13 @@ pub struct BackfillResponse {
     pub revision: u32,
     /// The number of runs queued.
     pub fires: usize,
+    /// The number of due times that were left out because they are done, under way, resolved or skipped on request.
+    /// Omitted if it is 0.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub done: usize,
+    /// The due times that were left out because their work may be done. Omitted if there are none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub in_doubt: Vec<Timestamp>,
     /// The `from` of the next request; null if the whole range was queued.
     pub next_from: Option<Timestamp>,
     /// For a task with `period`: the labels of the periods that run.

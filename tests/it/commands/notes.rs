@@ -2,7 +2,6 @@
 
 use crate::commands::TARGET;
 use crate::commands::fixture::Fixture;
-use crate::harness::command::{ends, xcron};
 use crate::harness::eventually;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -32,22 +31,4 @@ async fn setting_a_flow_names_the_limit_that_it_removes() {
     assert!(notes("--concurrency 2").contains("`rate` (was 5/s)"));
     assert!(!notes("--concurrency 3").contains("removes"));
     assert!(notes("--rate 5/s").contains("`concurrency` (was 3)"));
-}
-
-#[test]
-fn a_backfill_of_dates_warns_of_a_run_that_is_still_retried() {
-    let node = crate::test_clock::start();
-    let run = |line: &str| ends(&format!("{line} --api {}", node.url()), 0, "");
-    run(&format!(
-        "task create --id t --cron @daily --timezone Asia/Tokyo --retry persistent --to {TARGET}"
-    ));
-    // The first run is due on 2 January in Tokyo, while it is still 1 January in UTC.
-    run("clock advance --by 16h");
-
-    let warns = |from: &str, to: &str| {
-        let line = format!("task backfill t --from {from} --to {to} --dry-run --api {}", node.url());
-        xcron(&line, &[]).2.contains("is still in progress")
-    };
-    assert!(warns("2027-01-02", "2027-01-03"));
-    assert!(!warns("2027-01-01", "2027-01-02"));
 }

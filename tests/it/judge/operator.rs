@@ -265,7 +265,7 @@ impl Play {
     }
 
     async fn backfill(&mut self, from: i64) -> Response {
-        let range = json!({"from": time_of(from).to_string(), "to": time_of(self.tick()).to_string()});
+        let range = json!({"from": time_of(from).to_string(), "to": time_of(self.tick()).to_string(), "again": true});
         let response = self.act("backfill", range).await?;
         let ticks: Vec<i64> = (from..self.tick()).filter(|tick| self.definition.has(*tick)).collect();
         // A day may have changed in the calendar after its run. The response tells whether the node counts as the operator does.

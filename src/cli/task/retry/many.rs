@@ -214,7 +214,10 @@ fn erase_progress() {
 
 fn explain_omission(cause: OmissionCause) -> &'static str {
     match cause {
-        OmissionCause::InDoubt => "in doubt, so the work may be done; check that, then name the run or pass --in-doubt",
+        OmissionCause::InDoubt => {
+            "in doubt or at-most-once, so the work may be done; check that, then name the run or pass --in-doubt"
+        }
+        OmissionCause::Grace => "the grace has passed; resolve the run, or name it to send it late",
         OmissionCause::Paused => "held by a pause; use 'xcron task resume', then repeat this command",
         OmissionCause::Parent => "waiting for a parent task; no retry is needed once that succeeds",
         OmissionCause::TooOld => "older failures that are only counted; use 'xcron task backfill', then resolve them",

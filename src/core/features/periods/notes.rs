@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use crate::features::periods::ledger::{Mark, PeriodLedger};
 use crate::task::{Definition, Task, TaskState, TaskView};
-use crate::template::{uses_due_date, uses_last_success};
+use crate::template::uses_due_date;
 use xcron_schedule::period::Unit;
 use xcron_schedule::{BusinessDays, Day, DayChoice, LocalClock, Shift};
 use xcron_types::language::Language;
@@ -67,16 +67,6 @@ fn offset_counts_idle_days(task: &Definition) -> bool {
     let mut lines = task.schedule.lines();
     let is_daily = lines.all(|(line, _)| line.trim_end().ends_with(['*', '?']));
     !is_daily && has_shift(|shift| matches!(shift, Shift::BusinessDays(_)))
-}
-
-pub fn of_backfill(task: &Definition) -> Option<String> {
-    if is_template_without_period(task) && uses_last_success(&task.callback) {
-        return Some(format!(
-            "A backfill does not move `last_success`, so the window of a scheduled run may include these times too. {ADVICE}"
-        ));
-    }
-    sends_formatted_due_date(task)
-        .then(|| format!("A backfill sends each date under a new webhook-id, even if it is done. {ADVICE}"))
 }
 
 /// Returns notes on how changing the calendar from `old` to `new` affects the task's past dates.

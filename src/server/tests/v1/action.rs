@@ -79,7 +79,7 @@ async fn a_task_is_paused_resumed_run_and_touched() {
 async fn a_backfill_names_how_far_it_came() {
     let minutely = || has(view(task("t-1", cron("* * * * *", "http://h/")), NOW_MS + 60_000));
     let ask = async |tasks, to: &str| {
-        let body = format!(r#"{{"from": "2026-02-28T00:00:00Z", "to": "{to}"}}"#);
+        let body = format!(r#"{{"from": "2026-02-28T00:00:00Z", "to": "{to}", "again": true}}"#);
         call(tasks, Method::POST, "/t-1/backfill", None, &body).await
     };
     let tasks = minutely();
@@ -89,7 +89,7 @@ async fn a_backfill_names_how_far_it_came() {
         answer.json(),
         json!({"id": "t-1", "revision": 1, "fires": 3, "next_from": null})
     );
-    let (from_ms, to_ms) = (NOW_MS - 500 - 86_400_000, NOW_MS - 500 - 86_400_000 + 180_000);
+    let (from_ms, to_ms) = (NOW_MS - 500 - 86_400_000, NOW_MS - 500 - 86_400_000 + 120_001);
     assert_eq!(intent(&seen), Intent::Backfill { from_ms, to_ms });
     let answer = ask(minutely(), "2026-03-01T12:00:00Z").await;
     assert_eq!(

@@ -6,7 +6,7 @@ use crate::ApiState;
 use crate::v1::fires::Wanted;
 use crate::v1::paging::{due_text, read_due};
 use xcron_cluster::router::{DueCursor, FailedFire, Failures, Missing};
-use xcron_core::task::{Outcome, PeriodRun};
+use xcron_core::task::PeriodRun;
 
 /// After this time, a search returns the runs found so far, and the position of the rest.
 pub(super) const SEARCH_TIME: Duration = Duration::from_secs(1);
@@ -113,12 +113,12 @@ pub(super) async fn search(
     start: &FailurePosition,
     before_ms: u64,
     page_size: usize,
-    accepts: &(dyn Fn(&Outcome) -> bool + Sync),
+    accepts: &(dyn Fn(&FailedFire) -> bool + Sync),
 ) -> FailurePage {
     let began = api.clock.monotonic();
     let is_wanted = |failure: &FailedFire| {
         let is_being_retried = failure.is_redriven;
-        let is_selected = filter.includes(failure) && !is_being_retried && accepts(&failure.outcome);
+        let is_selected = filter.includes(failure) && !is_being_retried && accepts(failure);
         // A read starts at a time and a task, but several failures can share both. The previous page may have ended
         // among them, so skip those before `start`.
         is_selected && FailurePosition::of(failure) >= *start

@@ -14,7 +14,7 @@ use crate::v1::redrive::writes::RunWrites;
 use xcron_cluster::router::{Consistency, Cursor, FailedFire, Missing, Page};
 use xcron_core::reason::Reason;
 use xcron_core::secondary_index::Facet;
-use xcron_core::task::{AttemptRecord, FireKey, LiveFire, Outcome, PeriodRun, Phase, TaskState, TaskView};
+use xcron_core::task::{AttemptRecord, FireKey, LiveFire, PeriodRun, Phase, TaskState, TaskView};
 use xcron_types::failures::{OmissionCause, RetriedRun, RetryRunsRequest};
 use xcron_types::id::{FireId, TaskId};
 use xcron_types::json::Timestamp;
@@ -134,7 +134,7 @@ impl BulkRetry<'_> {
         // Leave out runs that have failed since the bulk retry began, because it may have sent them itself.
         let before_ms = self.began_ms;
         // The search cannot stop at `until`, because a range of failures is listed under its last one.
-        let is_before_until = |failure: &Outcome| failure.at_ms < self.until_ms();
+        let is_before_until = |failure: &FailedFire| failure.outcome.at_ms < self.until_ms();
         failures::search(
             self.api,
             self.filter,
@@ -216,20 +216,13 @@ impl BulkRetry<'_> {
     /// Turns a failed run into a candidate for the bulk retry. Its `omission` is set if it must not be retried.
     fn candidate_from_failure(&self, failed_run: FailedFire) -> Candidate {
         let resume_at = ResumePoint::InFailures(FailurePosition::of(&failed_run));
-        let FailedFire { task, outcome, .. } = failed_run;
-
-        let omission = if outcome.reason == Reason::WaitingForParent {
-            // The run failed because a task that it depends on had not finished its work.
-            Some(OmissionCause::Parent)
-        } else if outcome.is_count() {
-            // This outcome is only a count of old failures. Their runs are no longer stored, so they cannot be retried.
-            Some(OmissionCause::TooOld)
-        } else if outcome.is_in_doubt() && !self.includes_runs_in_doubt() {
-            // The run may have done its work, so the client must ask for its retry explicitly.
-            Some(OmissionCause::InDoubt)
-        } else {
-            None
-        };
+        let FailedFire {
+            task,
+            outcome,
+            retry_rules,
+            ..
+        } = failed_run;
+        let omission = retry_rules.omission(&outcome, self.includes_runs_in_doubt(), self.api.clock.wall_ms());
 
         Candidate {
             id: outcome.run().id(task.key()),

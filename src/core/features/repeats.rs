@@ -1,0 +1,199 @@
+//! Decides which past work a request for many runs leaves alone, because it is done, may be done, or is too late.
+//!
+//! A backfill runs a due time only on evidence that its work is undone. A due time without any record may have run
+//! before the history begins, under an earlier schedule, or in the cluster from which the task was imported.
+
+use std::collections::BTreeSet;
+
+use crate::reason::Reason;
+use crate::task::{Definition, Delivery, FireKey, Outcome, Task, TaskState, Verdict};
+use crate::template::uses_last_success;
+use xcron_types::failures::OmissionCause;
+use xcron_types::id::FireId;
+use xcron_types::limits::HISTORY_PAGE_OUTCOMES;
+
+/// What decides whether a task's failures are retried without being named.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct BulkRetryRules {
+    is_at_most_once: bool,
+    grace_ms: Option<u64>,
+}
+
+impl BulkRetryRules {
+    pub fn of(definition: &Definition) -> Self {
+        Self {
+            is_at_most_once: definition.delivery == Delivery::AtMostOnce,
+            grace_ms: definition.misfire.grace_ms,
+        }
+    }
+
+    /// Why a retry at `now_ms` leaves `failure` alone. `None` means that it is retried.
+    pub fn omission(self, failure: &Outcome, includes_doubts: bool, now_ms: u64) -> Option<OmissionCause> {
+        let latest_start_ms = self
+            .grace_ms
+            .map(|grace_ms| failure.fire.due_ms.saturating_add(grace_ms));
+
+        if failure.reason == Reason::WaitingForParent {
+            Some(OmissionCause::Parent)
+        } else if failure.is_count() {
+            Some(OmissionCause::TooOld)
+        } else if self.may_be_done(failure) && !includes_doubts {
+            Some(OmissionCause::InDoubt)
+        } else if latest_start_ms.is_some_and(|latest_ms| now_ms > latest_ms) {
+            Some(OmissionCause::Grace)
+        } else {
+            None
+        }
+    }
+
+    /// Whether the work of `failure` may be done, so that only a person may send it again.
+    fn may_be_done(self, failure: &Outcome) -> bool {
+        // `Unknown` is the lost result of an at-most-once run, whatever the task has become since.
+        failure.is_in_doubt() || failure.reason == Reason::Unknown || (self.is_at_most_once && failure.is_sent)
+    }
+}
+
+/// What a backfill does about one due time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum BackfillStep {
+    /// Start a new run.
+    Run,
+    /// Retry the open failure with this id.
+    Retry(FireId),
+    /// Nothing: the work is done, another run is responsible for it, or a person has resolved or skipped it.
+    LeaveDone,
+    /// Nothing: the work may be done.
+    LeaveInDoubt,
+}
+
+/// What a task without `period` knows about its past due times.
+pub struct PastRuns<'a> {
+    pub task: &'a Task,
+    pub state: &'a TaskState,
+    /// The task's history, newest first. It must be read after `state`, so that no run is missing from both, and may
+    /// end before the first due time in question.
+    pub history: &'a [Outcome],
+}
+
+impl PastRuns<'_> {
+    /// The step for each of the sorted `dues_ms`.
+    pub fn plan_backfill(&self, dues_ms: &[u64]) -> Vec<BackfillStep> {
+        let state = self.state;
+        let failures = state.failed.iter().copied().chain(state.failure_ranges.unretried());
+        let open: Vec<Outcome> = failures
+            .filter(|failure| !failure.is_count() && is_for_due_time(failure.fire))
+            .filter(|failure| dues_ms.binary_search(&failure.fire.due_ms).is_ok())
+            .collect();
+
+        let knows_every_backfill = self.knows_every_backfill();
+        let step = |&due_ms: &u64| match self.step_by_records(due_ms, &open) {
+            Some(step) => step,
+            None if due_ms <= self.task.created_ms && knows_every_backfill => BackfillStep::Run,
+            None => BackfillStep::LeaveInDoubt,
+        };
+        dues_ms.iter().map(step).collect()
+    }
+
+    /// `None` means that the task has no record of `due_ms`.
+    fn step_by_records(&self, due_ms: u64, open_failures: &[Outcome]) -> Option<BackfillStep> {
+        let is_for_it = |fire: FireKey| fire.due_ms == due_ms && is_for_due_time(fire);
+        let mut outcomes = self.history.iter().filter(|outcome| is_for_it(outcome.fire));
+
+        let has_succeeded = outcomes.clone().any(|outcome| outcome.verdict == Verdict::Delivered);
+        if has_succeeded || self.state.live.iter().any(|live| is_for_it(live.fire)) {
+            return Some(BackfillStep::LeaveDone);
+        }
+
+        let rules = BulkRetryRules::of(&self.task.definition);
+        if let Some(failure) = open_failures.iter().rfind(|failure| is_for_it(failure.fire)) {
+            if rules.may_be_done(failure) {
+                return Some(BackfillStep::LeaveInDoubt);
+            }
+            return Some(BackfillStep::Retry(failure.run().id(self.task.id.key())));
+        }
+        if self.is_settled_otherwise(due_ms) {
+            return Some(BackfillStep::LeaveDone);
+        }
+
+        if let Some(attempted) = outcomes.find(|outcome| outcome.attempts > 0 || outcome.is_sent) {
+            if rules.may_be_done(attempted) || attempted.verdict != Verdict::Failed {
+                return Some(BackfillStep::LeaveInDoubt);
+            }
+            // A failure that is neither open nor counted was closed.
+            if self.is_counted_as_failed(attempted) {
+                return Some(BackfillStep::Run);
+            }
+            return Some(BackfillStep::LeaveDone);
+        }
+
+        match self.reason_never_sent(due_ms)? {
+            Reason::Asked => Some(BackfillStep::LeaveDone),
+            Reason::Restored | Reason::Unknown => Some(BackfillStep::LeaveInDoubt),
+            _ => Some(BackfillStep::Run),
+        }
+    }
+
+    /// Whether the failure of `due_ms` is resolved or awaits a requested retry, or a `last_success` window includes it.
+    fn is_settled_otherwise(&self, due_ms: u64) -> bool {
+        let (state, definition) = (self.state, &self.task.definition);
+        let mut resolved = state.tracking.resolutions.iter();
+        let is_in_window = definition.callback.is_template()
+            && uses_last_success(&definition.callback)
+            && due_ms > definition.bounds.start_ms.unwrap_or(self.task.created_ms);
+
+        is_in_window
+            || resolved.any(|known| known.run.due_ms == due_ms)
+            || state.failure_ranges.get_scheduled(due_ms).is_some()
+    }
+
+    /// Whether `failure` is among those that were too many to keep, and are only counted.
+    fn is_counted_as_failed(&self, failure: &Outcome) -> bool {
+        let mut counts = self.state.failed.iter().filter(|entry| entry.is_count());
+        counts.any(|count| count.fire.due_ms <= failure.fire.due_ms && failure.at_ms <= count.at_ms)
+    }
+
+    /// Why the schedule passed `due_ms` without an attempt. `None` if nothing shows that it did.
+    fn reason_never_sent(&self, due_ms: u64) -> Option<Reason> {
+        // A pause records its due times only when it ends.
+        if let Some(pause) = &self.state.pause
+            && due_ms > pause.at_ms
+            && self.state.next_due_ms.is_some_and(|next_ms| next_ms <= due_ms)
+        {
+            return Some(Reason::Paused);
+        }
+
+        // An outcome for several due times has only the first, and ends before the schedule's next record. A due time
+        // that an edit has cancelled in advance is no record.
+        let scheduled = self
+            .history
+            .iter()
+            .filter(|outcome| outcome.fire.trigger.is_scheduled());
+        let latest = scheduled
+            .filter(|outcome| outcome.fire.due_ms <= due_ms)
+            .filter(|outcome| outcome.verdict != Verdict::Cancelled || outcome.is_undone())
+            .max_by_key(|outcome| (outcome.fire.due_ms, outcome.at_ms))?;
+
+        let is_included = latest.fire.due_ms == due_ms || (latest.count > 1 && due_ms <= latest.at_ms);
+        is_included.then_some(latest.reason)
+    }
+
+    /// Whether the history shows every run that can have been due before the task was created.
+    fn knows_every_backfill(&self) -> bool {
+        let state = self.state;
+        if state.lifecycle.was_ever_deleted() {
+            return false;
+        }
+
+        let ever_ended = state.pages.end as usize * HISTORY_PAGE_OUTCOMES + state.outcomes.len();
+        let ended = self.history.iter().map(|outcome| outcome.fire);
+        let known = ended.chain(state.live.iter().map(|live| live.fire));
+        let numbers: BTreeSet<u32> = known.map(|fire| fire.number).filter(|number| *number > 0).collect();
+        self.history.len() >= ever_ended || numbers.len() >= state.manual_fires as usize
+    }
+}
+
+/// Whether `fire` does the work of a due time of the schedule, unlike a manual run or a notification.
+fn is_for_due_time(fire: FireKey) -> bool {
+    let run = fire.run(0);
+    run.is_scheduled() || run.is_backfill()
+}
