@@ -63,11 +63,6 @@ pub(super) fn run(args: &Args, clock: Arc<dyn Clock>) -> anyhow::Result<ExitCode
     }
 
     let config = WorkerConfig::load(&args.config, tls::config)?;
-    // Only nodes fill in placeholders such as `{{due}}`, so one in this file would reach its command as plain text.
-    for note in config.placeholder_notes() {
-        complain(&format!("note: {note}"));
-    }
-
     if args.check {
         return print_check_result(&args.config, &config, args.format);
     }

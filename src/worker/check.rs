@@ -69,20 +69,18 @@ impl WorkerConfig {
         access(existing, Access::WRITE_OK).with_context(|| format!("`state` must be writable, but {path} is not"))
     }
 
-    /// Returns a note for each job that contains a placeholder. Only the nodes fill placeholders in, not the worker.
-    pub fn placeholder_notes(&self) -> Vec<String> {
-        const ADVICE: &str = "put it into the task's body, and declare it in `parameters`";
-
-        let mut notes = Vec::new();
+    /// Fails if a job contains a placeholder. Only the nodes fill placeholders in, so its command would get the text.
+    pub(crate) fn check_placeholders(&self) -> anyhow::Result<()> {
         for (name, job) in &self.jobs {
             let mut texts = job.argv.iter().chain(job.environment.values()).chain(&job.stdin);
             if texts.any(|text| has_placeholder(text)) {
-                notes.push(format!(
-                    "job {name:?} has a placeholder, which its command gets as text: {ADVICE}"
-                ));
+                return Err(config_error(format!(
+                    "job {name:?} has a placeholder, which its command would get as text: put it into the task's body, \
+                     and declare it in `parameters`; or, if the text is meant, move it into a script"
+                )));
             }
         }
-        notes
+        Ok(())
     }
 
     /// Fails if the worker lacks a variable that it should pass on. This is not a parsing error, because `--check` may

@@ -166,7 +166,7 @@ impl WorkerConfig {
         };
         let file: Document = toml::from_str(text).map_err(|error| parser.syntax_error(&error))?;
 
-        Ok(Self {
+        let config = Self {
             listen: file.listen.unwrap_or(DEFAULT_LISTEN),
             concurrency: parser.concurrency(&file)?,
             jobs: parser.jobs(&file)?,
@@ -176,7 +176,9 @@ impl WorkerConfig {
             stop_timeout: file.stop_timeout.map_or(DEFAULT_STOP_TIMEOUT, Into::into),
             unset_variables: parser.unset_variables(&file),
             user: file.user,
-        })
+        };
+        config.check_placeholders()?;
+        Ok(config)
     }
 
     pub fn job_count(&self) -> usize {

@@ -189,10 +189,6 @@ fn reload(worker: &Worker, config: WorkerConfig) -> anyhow::Result<()> {
         anyhow::bail!("a change of `listen` or `state` needs a restart");
     }
 
-    for note in config.placeholder_notes() {
-        warn!("{note}");
-    }
-
     let jobs = config.job_count();
     worker.replace_config(config);
     info!(jobs, "configuration reloaded");

@@ -30,6 +30,13 @@ fn a_job_has_the_variables_of_the_file_and_few_of_the_worker() {
 }
 
 #[test]
+fn a_placeholder_of_xcron_is_refused_but_other_braces_are_not() {
+    let parse_shell = |shell: &str| parse(&format!("{HEAD}[jobs.a]\nshell = '{shell}'\n"));
+    assert!(parse_shell("clear {{due:%F}}").is_err_and(|error| error.to_string().contains("placeholder")));
+    assert!(parse_shell("docker ps --format {{.Names}}").is_ok());
+}
+
+#[test]
 fn a_variable_that_one_job_names_reaches_no_other() {
     let jobs = "[jobs.a]\nshell = 'x'\npass_environment = ['XCRON_TOKEN']\n[jobs.b]\nshell = 'x'\n";
     let config = parse(&format!("{HEAD}{jobs}")).expect("valid");

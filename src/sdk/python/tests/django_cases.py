@@ -3,6 +3,7 @@
 import json
 from contextlib import suppress
 from datetime import timedelta
+from unittest.mock import patch
 
 from django.db import IntegrityError, connection, connections, transaction
 from django.test import TestCase, TransactionTestCase
@@ -65,6 +66,14 @@ class Cases(TestCase):
     def test_the_connection_of_another_database_is_refused(self) -> None:
         with self.assertRaisesMessage(xcron.DatabaseSetupError, "connections['orders']"):
             self.second.schedule(connection, "key", "release", after=HOUR)
+
+    def test_a_database_of_the_same_name_on_another_host_is_refused_unless_it_is_the_same(self) -> None:
+        elsewhere = {"NAME": connections["orders"].settings_dict["NAME"], "HOST": "shard-2"}
+        same = xcron.Timers(xcron.Client(), database("orders", same_as=["default"]), url="", sign_with="shop")
+
+        with patch.dict(connection.settings_dict, elsewhere), same, offline(same):
+            self.assertRaisesMessage(xcron.DatabaseSetupError, "same_as", self.second.cancel, connection, "key")
+            assert not same.cancel(connection, "key")
 
 
 class CommittingCases(TransactionTestCase):

@@ -132,19 +132,37 @@ def test_a_flask_handler_that_rolls_back_has_failed(flask_shop: SimpleNamespace)
             fire("key")
 
 
-def test_flask_warns_of_a_session_outside_the_transaction(
-    flask_shop: SimpleNamespace, caplog: pytest.LogCaptureFixture
+@pytest.mark.parametrize("hook_has_read", [False, True])
+@pytest.mark.parametrize("writes", [False, True])
+def test_a_flask_timer_stays_if_its_writes_would_be_lost(
+    flask_shop: SimpleNamespace, hook_has_read: bool, writes: bool
 ) -> None:
     db, app = flask_shop.db, flask_shop.app
+    if hook_has_read:
+        db.session.execute(text("SELECT 1"))
+
     with xcron.Timers(xcron.Client(), db.engine.begin, url="", sign_with="shop") as timers, offline(timers):
-        timers.handler("release")(lambda *_: db.session.add(flask_shop.Order()))
+        timers.handler("release")(lambda *_: writes and db.session.add(flask_shop.Order()))
         app.post("/old", endpoint="old")(xcron.flask.callback(xcron.Receiver(SECRET))(timers.receive))
         with db.engine.begin() as tx:
             timers.schedule(tx, "key", "release", after=HOUR)
             tx.execute(text("UPDATE xcron_timers SET token = 'a'"))
+
         headers, body = signed(b'{"key": "key", "token": "a"}')
-        app.test_client().post("/old", headers=headers, data=body)
-    assert "xcron.flask.database" in caplog.text
+        response = app.test_client().post("/old", headers=headers, data=body)
+        with db.engine.begin() as tx:
+            is_pending = timers.cancel(tx, "key")
+    assert (response.status_code >= 500, "xcron.flask.database" in response.text, is_pending) == (writes,) * 3
+
+
+def test_a_blocking_transaction_refuses_an_async_handler() -> None:
+    async def release(*_: object) -> None: ...
+
+    with (
+        xcron.Timers(xcron.Client(), create_engine("sqlite://").begin, url="") as timers,
+        pytest.raises(TypeError, match="AsyncTimers"),
+    ):
+        timers.handler("release")(release)
 
 
 def test_a_bind_key_selects_the_database(flask_shop: SimpleNamespace, tmp_path: Path) -> None:
@@ -259,7 +277,7 @@ def run_django_tests(folder: Path, cases: str, settings: str) -> str:
 
 
 def test_the_django_recipe(tmp_path: Path) -> None:
-    assert "Ran 8 tests" in run_django_tests(tmp_path, "django_cases.py", "DATABASES = sqlite('default', 'orders')")
+    assert "Ran 9 tests" in run_django_tests(tmp_path, "django_cases.py", "DATABASES = sqlite('default', 'orders')")
 
 
 @pytest.mark.parametrize("primary", ["default", "primary"])

@@ -1,12 +1,13 @@
-"""Keeps a timer's handler from committing writes outside the timer's transaction, which its retry would repeat."""
+"""Keeps a timer's handler from writing outside the timer's transaction, which would lose or repeat the writes."""
 
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
 from ._bridge import wait
 from ._connection import Connection
-from ._errors import XcronError
+from ._errors import DatabaseSetupError, XcronError
 from ._handlers import resolve
 
 
@@ -36,6 +37,67 @@ def forbid_commit(tx: Any) -> Iterator[None]:
         yield
     finally:
         event.remove(connection, "commit", refuse)
+
+
+@contextmanager
+def forbid_lost_flask_writes(tx: Any) -> Iterator[None]:
+    """Fails if the block leaves work in Flask's `db.session`, which the end of the request would roll back."""
+    session = _foreign_flask_session(tx)
+    if session is None:
+        yield
+        return
+
+    from sqlalchemy import event
+
+    # If a hook of the request has begun the session's transaction, only a write shows that the handler has used it.
+    earlier_transaction = session.get_transaction()
+    earlier_changes = _unflushed(session)
+    has_written = False
+
+    def after_flush(*_: object) -> None:
+        nonlocal has_written
+        has_written = True
+
+    def before_statement(execution: Any) -> None:
+        nonlocal has_written
+        has_written |= not execution.is_select
+
+    event.listen(session, "after_flush", after_flush)
+    event.listen(session, "do_orm_execute", before_statement)
+    try:
+        yield
+    finally:
+        event.remove(session, "after_flush", after_flush)
+        event.remove(session, "do_orm_execute", before_statement)
+
+    is_used = session.get_transaction() is not earlier_transaction or has_written
+    if session.in_transaction() and (is_used or _unflushed(session) - earlier_changes):
+        raise DatabaseSetupError(
+            "a timer's handler used db.session outside the timer's transaction, so its writes would be lost. "
+            "Pass xcron.flask.database(app, db) to Timers"
+        )
+
+
+def _foreign_flask_session(tx: Any) -> Any:
+    """Returns the current session of Flask-SQLAlchemy. `None` if there is none, or if `tx` is its transaction."""
+    flask = sys.modules.get("flask")
+    if flask is None or not flask.has_app_context():
+        return None
+    scoped = getattr(flask.current_app.extensions.get("sqlalchemy"), "session", None)
+    if not callable(scoped):
+        return None
+
+    session = scoped()
+    if tx is scoped or tx is session or getattr(tx, "session", None) is session:
+        return None
+    if session.in_transaction() and hasattr(tx, "engine"):
+        is_shared = session.connection(bind_arguments={"bind": tx.engine}) is tx
+        return None if is_shared else session
+    return session
+
+
+def _unflushed(session: Any) -> set[int]:
+    return {id(instance) for instance in (*session.new, *session.dirty, *session.deleted)}
 
 
 @contextmanager

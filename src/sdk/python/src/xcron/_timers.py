@@ -20,7 +20,7 @@ from ._client import Client
 from ._deadlines import current_deadline
 from ._errors import RejectedError, XcronError
 from ._exchange import encode
-from ._guards import ended_error, stop_after_rollback
+from ._guards import ended_error, forbid_lost_flask_writes, stop_after_rollback
 from ._handlers import NO_TIMER, Response, resolve
 from ._marker import MARKER_PREFIX, place_marker, remove_marker
 from ._process import PerProcess
@@ -162,14 +162,13 @@ class Timers:
         """
 
         def register(handler: H) -> H:
+            if inspect.iscoroutinefunction(handler) and not self._has_adapter:
+                raise TypeError(
+                    f"the handler {name!r} is async, but its transaction is not, so the writes that it awaits could be "
+                    "lost or repeated. Use xcron.AsyncTimers, or a plain function that writes through `tx`"
+                )
             if self._handlers.setdefault(name, handler) is not handler:
                 raise ValueError(f"there is already a handler {name!r}")
-            if inspect.iscoroutinefunction(handler) and not self._has_adapter:
-                log.warning(
-                    "the handler %r is async, but its transaction is not: only writes through `tx` commit exactly "
-                    "once. For SQLAlchemy's asyncio, use xcron.AsyncTimers",
-                    name,
-                )
             return handler
 
         return register
@@ -323,6 +322,7 @@ class Timers:
         assert deadline
         with (
             adapter.guard(adapter.connection(tx)),
+            forbid_lost_flask_writes(tx),
             stop_after_rollback(rows.connection, timer.id),
             deadline.suspended(partial(self._has_lost_transaction, timer, stamp)),
         ):

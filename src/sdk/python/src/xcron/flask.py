@@ -1,6 +1,5 @@
 """Turns handlers into Flask views. Put these decorators below the route's decorator."""
 
-import logging
 import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
@@ -18,8 +17,6 @@ from ._transactions import Adapter, Database
 
 __all__ = ["callback", "database", "long_job"]
 
-log = logging.getLogger("xcron")
-
 View: TypeAlias = Callable[..., Response]
 
 
@@ -33,16 +30,7 @@ def callback(receiver: Receiver, *, test_calls: bool = False) -> Callable[[Handl
     def decorate(handler: Handler) -> View:
         @wraps(handler)
         def work(run: Run) -> object:
-            # With `xcron.flask.database`, a timer's handler gets its own session. If the handler begins a transaction
-            # on the request's session instead, `Timers` was set up without it, so warn below.
-            is_watched = hasattr(handler, "xcron_deduplicates") and not _has_open_session()
-            result = _as_response(_handlers.resolve(handler(run)))
-            if is_watched and _has_open_session():
-                log.warning(
-                    "a timer's handler used db.session outside the timer's transaction, and its uncommitted writes "
-                    "are lost. Pass xcron.flask.database(app, db) to Timers"
-                )
-            return result
+            return _as_response(_handlers.resolve(handler(run)))
 
         return _view(handler, partial(receiver.handle, work, test_calls=test_calls))
 
@@ -92,11 +80,6 @@ def database(app: Flask, db: Any, *, bind_key: str | None = None) -> Database:
         return tx.connection(bind_arguments={"bind": db.engines[bind_key]})
 
     return Adapter(begin, connection, guard=forbid_commit)
-
-
-def _has_open_session() -> bool:
-    session = getattr(current_app.extensions.get("sqlalchemy"), "session", None)
-    return callable(session) and bool(session().in_transaction())
 
 
 def _as_response(result: object) -> object:

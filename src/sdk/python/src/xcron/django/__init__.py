@@ -1,7 +1,6 @@
 """Turns handlers into Django views, and gives timers and the SQL store Django's connections."""
 
 import inspect
-import logging
 import threading
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
@@ -22,8 +21,6 @@ from .._run import Run
 from .._transactions import Adapter, Database
 
 __all__ = ["callback", "database", "long_job"]
-
-log = logging.getLogger("xcron")
 
 View: TypeAlias = Callable[..., HttpResponse]
 
@@ -72,8 +69,8 @@ def long_job(receiver: Receiver, *, test_calls: bool = False) -> Callable[[JobHa
 def database(using: str = DEFAULT_DB_ALIAS, *, same_as: Collection[str] = ()) -> Database:
     """Returns the `Database` through which `Timers` and `SqlStore` use Django's connections.
 
-    Pass `django.db.connections[using]` as their `tx`, inside `transaction.atomic(using)`. A connection to a database
-    with another name is refused, unless its alias is in `same_as`.
+    Pass `django.db.connections[using]` as their `tx`, inside `transaction.atomic(using)`. A connection with another
+    name, host, port or options is refused, unless its alias is in `same_as`.
     """
 
     def checked(tx: Any) -> Any:
@@ -81,15 +78,12 @@ def database(using: str = DEFAULT_DB_ALIAS, *, same_as: Collection[str] = ()) ->
         if alias == using or alias in same_as:
             return tx
         theirs, ours = tx.settings_dict, connections[using].settings_dict
-        message = (
-            f"xcron's rows belong in the database {using!r}, but this connection is for {alias!r}. "
-            f"Pass connections[{using!r}]; or, if both are one database, use database({using!r}, same_as=[{alias!r}])"
-        )
-        if str(theirs["NAME"]) != str(ours["NAME"]):
-            raise DatabaseSetupError(message)
-        # Only warn, because two hosts can lead to one database, as with a connection pooler.
-        if any(theirs[setting] != ours[setting] for setting in ("HOST", "PORT", "OPTIONS")):
-            log.warning(message)
+        is_elsewhere = any(theirs[setting] != ours[setting] for setting in ("HOST", "PORT", "OPTIONS"))
+        if is_elsewhere or str(theirs["NAME"]) != str(ours["NAME"]):
+            raise DatabaseSetupError(
+                f"xcron's rows belong in the database {using!r}, but this connection is for {alias!r}. Pass "
+                f"connections[{using!r}]; or, if both are one database, use database({using!r}, same_as=[{alias!r}])"
+            )
         return tx
 
     @contextmanager

@@ -120,9 +120,7 @@ public final class Schedules implements AutoCloseable {
                 throw e;
             }
             if (hasEnded(e.problem()) && !stored.hasNonNull("next_due_at")) {
-                if (ended.add(id)) {
-                    Background.LOG.log(Level.WARNING, "skipped the task " + id + ": " + e.getMessage());
-                }
+                logSkip(id, e.getMessage());
                 return Optional.empty();
             }
             // 412 is not a refusal: another instance wrote the task first, and the next round checks again.
@@ -137,12 +135,32 @@ public final class Schedules implements AutoCloseable {
                 || problem.code().equals("bad_schedule") && problem.detail().contains("future run");
     }
 
+    private void logSkip(String id, String reason) {
+        if (ended.add(id)) {
+            Background.LOG.log(Level.WARNING, "skipped the task " + id + ": " + reason);
+        }
+    }
+
+    /** Whether the task has used up its runs or was stopped by its receiver, so that a write could repeat its work. */
+    private static boolean hasHadItsRuns(JsonNode stored) {
+        JsonNode schedule = stored.path("schedule");
+        boolean wasStopped = stored.path("outcomes").findValuesAsText("reason").contains("gone");
+        return !stored.hasNonNull("next_due_at") && (schedule.has("max_runs") || schedule.has("at") || wasStopped);
+    }
+
     private void declare(String id, JsonNode stored) {
         String digest = Texts.sha256(canonical(tasks.get(id))).substring(0, 8);
         String label = stored.at("/labels/declared").asText();
         String digests = label.replace(CHALLENGE, "");
         boolean isChallenged = !label.equals(digests);
         List<String> history = List.of(digests.split("\\."));
+        if (hasHadItsRuns(stored)) {
+            if (history.indexOf(digest) != 0) {
+                logSkip(id, "it has had its runs. To start it again, delete it, or give it a new id");
+            }
+            return;
+        }
+
         boolean isFirstRound = !observations.containsKey(id);
         int rounds = observe(id, stored);
         if (history.indexOf(digest) == 0) {

@@ -122,6 +122,17 @@ class SchedulesTest {
     }
 
     @Test
+    void aDeployDoesNotRestartATaskThatHasHadItsRuns() {
+        Definition instalments = Definition.cron("0 1 * * *", "UTC").to("http://127.0.0.1:9/", "shop")
+                .with("/schedule/max_runs", 1).with("/retry", "none");
+        start(Map.of("a", instalments));
+        node.advance(Duration.ofDays(1));
+
+        start(Map.of("a", instalments.with("/schedule/cron", "0 2 * * *")));
+        assertEquals("finished", node.client().get("a").orElseThrow().path("status").asText());
+    }
+
+    @Test
     void restartsDeploysAndRollbacksKeepTheDueTimeOfAFixedDelay() {
         Definition poll = Definition.fixedDelay(Duration.ofHours(1)).to("http://127.0.0.1:9000/", "shop");
 

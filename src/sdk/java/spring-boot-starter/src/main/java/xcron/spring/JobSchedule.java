@@ -2,6 +2,7 @@ package xcron.spring;
 
 import java.time.Duration;
 import java.time.ZoneId;
+import java.util.regex.Pattern;
 import java.util.stream.Stream;
 import org.springframework.format.datetime.standard.DurationFormatterUtils;
 import xcron.Definition;
@@ -12,6 +13,8 @@ record JobSchedule(String id, String cron, String fixedDelay, String every, Stri
     private static final Duration INTERVAL_MIN = Duration.ofSeconds(1);
     /** A bound that keeps the conversion to milliseconds from overflowing. */
     private static final Duration INTERVAL_MAX = Duration.ofDays(36_500);
+    /** A cron expression that restricts only seconds and minutes. */
+    private static final Pattern EVERY_HOUR = Pattern.compile("@hourly|(\\S+\\s+)?\\S+(\\s+[*?]){4}");
 
     /** Returns a definition with the kind of schedule and its zone. Throws if the attributes cannot work together. */
     Definition toDefinition() {
@@ -27,15 +30,22 @@ record JobSchedule(String id, String cron, String fixedDelay, String every, Stri
             return inZone(Definition.fixedDelay(parseInterval("fixedDelay", fixedDelay)));
         }
 
-        boolean dependsOnZone = every.isEmpty() || !calendar.isEmpty() || !period.isEmpty();
-        if (dependsOnZone) {
-            StartupChecks.checkSchedule(id, cron, zone, fields, ZoneId.systemDefault());
-        }
-
+        StartupChecks.checkSchedule(this, ZoneId.systemDefault());
         if (!every.isEmpty()) {
             return inZone(Definition.every(parseInterval("every", every)));
         }
         return inZone(Definition.cron(cron, "UTC"));
+    }
+
+    /** Whether the job names no time zone, although its hours or days depend on one. */
+    boolean lacksZone() {
+        if (!zone.isEmpty() || fields.contains("\"timezone\"") || cron.contains("TZ=")) {
+            return false;
+        }
+        if (!calendar.isEmpty() || !period.isEmpty() || fields.contains("\"exclude\"")) {
+            return true;
+        }
+        return every.isEmpty() && !EVERY_HOUR.matcher(cron.strip()).matches();
     }
 
     private Definition inZone(Definition task) {

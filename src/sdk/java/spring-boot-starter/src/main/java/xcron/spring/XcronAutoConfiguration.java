@@ -75,9 +75,10 @@ public class XcronAutoConfiguration {
     SmartInitializingSingleton xcronStartupCheck(ConfigurableListableBeanFactory beans, XcronProperties properties) {
         return () -> {
             if (!properties.enabled()) {
-                StartupChecks.warn("xcron.enabled is false: this process declares no jobs and runs no handlers");
+                System.getLogger("xcron").log(System.Logger.Level.WARNING,
+                        "xcron.enabled is false: this process declares no jobs and runs no handlers");
             } else if (!beans.containsBean("xcronEndpoint")) {
-                StartupChecks.warnOfUnservedHandlers(beans);
+                StartupChecks.refuseUnservedHandlers(beans);
             }
         };
     }

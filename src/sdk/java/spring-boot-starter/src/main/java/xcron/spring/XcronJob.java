@@ -21,6 +21,7 @@ import java.lang.annotation.Target;
  * stopped. Instances agree on this through the task's label {@code declared}, which changes about twice a minute while
  * two definitions are running.
  * <li>An edit by hand stays until the annotation changes. A paused task stays paused. A deleted task is created again.
+ * <li>A task that has used up its {@code max_runs} stays finished, whatever changes, until you delete it.
  * <li>The task's owner is "spring:" followed by the application's name.
  * </ul>
  *
@@ -52,7 +53,7 @@ public @interface XcronJob {
     /** The time between due times, like {@code @Scheduled}'s {@code fixedRate}. Write it as for {@link #fixedDelay}. */
     String every() default "";
 
-    /** A time zone, such as "Asia/Shanghai". Default: UTC, with a warning if the JVM has another zone. */
+    /** A time zone, such as "Asia/Shanghai". Default: UTC. On a JVM in another zone, fixed hours and days need it. */
     String zone() default "";
 
     /** The name of an existing xcron calendar. If set, the job runs only on that calendar's business days. */

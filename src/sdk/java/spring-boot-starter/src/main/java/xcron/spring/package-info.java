@@ -35,21 +35,17 @@
  * The start fails for these mistakes:
  * <ul>
  * <li>A leftover {@code @SchedulerLock}: a call that ShedLock skips would count as done.
- * <li>A handler that returns XXL-JOB's {@code ReturnT}: a returned failure would count as done. Throw instead.
+ * <li>A leftover {@code @Scheduled} or {@code @XxlJob}: two schedulers would run the method.
+ * <li>A handler that returns a value, such as XXL-JOB's {@code ReturnT} or a {@code boolean}: a returned failure would
+ * count as done. Throw instead, or return a {@code ResponseEntity} or {@code ProblemDetail}.
  * <li>{@code @Async}, or a returned future: the run would count as done before its work is.
  * <li>An {@code @XcronTimer} with {@code REQUIRES_NEW}, {@code readOnly} or another transaction manager: its writes
  * would not commit with the timer.
- * </ul>
- * If a handler with one of the first two is correct, list its name or job id in {@code xcron.unchecked-handlers}.
- * These mistakes get a warning:
- * <ul>
- * <li>A handler that returns another value, such as a {@code boolean}: the value is ignored, unless it is a
- * {@code ResponseEntity} or {@code ProblemDetail}.
- * <li>A leftover {@code @Scheduled} or {@code @XxlJob}: two schedulers may run the method.
  * <li>Numeric weekdays, as in "0 0 1 ? * 2-6": that is Monday to Friday in Quartz and XXL-JOB, but Tuesday to Saturday
- * here. Write MON-FRI.
- * <li>No {@code zone}, on a JVM outside UTC: the job runs in UTC, whereas those schedulers use the JVM's zone.
- * <li>No servlet server: no job is declared, and no handler runs.
+ * in {@code @Scheduled}. Write MON-FRI.
+ * <li>No {@code zone} for fixed hours or days, on a JVM outside UTC: those schedulers use the JVM's zone.
+ * <li>No servlet server: no handler would run. In a test or a command, set {@code xcron.enabled=false}.
  * </ul>
+ * If a handler with one of the first three is correct, list its name or job id in {@code xcron.unchecked-handlers}.
  */
 package xcron.spring;

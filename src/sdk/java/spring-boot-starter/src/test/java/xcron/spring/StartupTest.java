@@ -2,6 +2,7 @@ package xcron.spring;
 
 import static org.assertj.core.api.Assertions.assertThat;
 import static org.assertj.core.api.Assertions.assertThatThrownBy;
+import static org.assertj.core.api.Assertions.catchThrowable;
 
 import com.sun.net.httpserver.HttpsConfigurator;
 import com.sun.net.httpserver.HttpsServer;
@@ -63,7 +64,7 @@ class StartupTest {
     record ReturnT(int code) { }
 
     static class Locked {
-        @XcronJob(cron = "0 1 * * *")
+        @XcronJob(cron = "0 1 * * *", zone = "UTC")
         @SchedulerLock
         void clear() { }
     }
@@ -75,12 +76,32 @@ class StartupTest {
         }
     }
 
-    static class Suspicious {
-        @XcronJob(cron = "0 1 * * *")
+    static class Nightly {
+        @XcronJob(cron = "0 1 * * *", zone = "UTC")
+        void clear() { }
+    }
+
+    static class ScheduledTwice {
+        @XcronJob(cron = "0 1 * * *", zone = "UTC")
         @Scheduled(cron = "0 0 1 * * *")
+        void clear() { }
+    }
+
+    static class ReturningFalse {
+        @XcronJob(cron = "0 1 * * *", zone = "UTC")
         boolean clear() {
             return false;
         }
+    }
+
+    static class Quartz {
+        @XcronJob(cron = "0 0 1 ? * 2-6", zone = "UTC")
+        void clear() { }
+    }
+
+    static String refusal(String cron, String zone, String period, ZoneId jvmZone) {
+        JobSchedule job = new JobSchedule("a", cron, "", "", zone, "", period, "{}");
+        return String.valueOf(catchThrowable(() -> StartupChecks.checkSchedule(job, jvmZone)));
     }
 
     static WebApplicationContextRunner withDatabase(WebApplicationContextRunner application, String url) {
@@ -109,43 +130,54 @@ class StartupTest {
     }
 
     @Test
-    void theOverrideTurnsARefusalIntoAWarning(CapturedOutput log) {
+    void anUncheckedHandlerStarts() {
         shop.withBean(Locked.class).withPropertyValues("xcron.unchecked-handlers=clear")
                 .run(context -> assertThat(context).hasNotFailed());
-        assertThat(log).contains("@SchedulerLock");
     }
 
     @Test
-    void aSuspiciousJobStartsWithWarnings(CapturedOutput log) {
-        shop.withBean(Suspicious.class).run(context -> assertThat(context).hasNotFailed());
-        assertThat(log).contains("returns boolean", "still has @Scheduled");
-    }
-
-    @ParameterizedTest
-    @CsvSource({"0 0 1 ? * 2-6,true", "0 0 1 ? * 6#3,true", "0 0 1 ? * FRI#3,false", "0 0 1 * * 1,false",
-        "0 1 * * 1,false"})
-    void onlyWeekdaysThatQuartzReadsDifferentlyGetAWarning(String cron, boolean warns, CapturedOutput log) {
-        StartupChecks.checkSchedule("a", cron, "UTC", "{}", ZoneId.of("UTC"));
-        assertThat(log.getAll().contains("numeric weekdays")).isEqualTo(warns);
-    }
-
-    @ParameterizedTest
-    @CsvSource({"'',Asia/Shanghai,true", "'',Europe/London,true", "'',Etc/UTC,false", "UTC,Asia/Shanghai,false"})
-    void aMissingZoneGetsAWarningOutsideUtc(String zone, ZoneId jvmZone, boolean warns, CapturedOutput log) {
-        StartupChecks.checkSchedule("a", "0 1 * * *", zone, "{}", jvmZone);
-        assertThat(log.getAll().contains("has no zone")).isEqualTo(warns);
+    void aSecondSchedulerIsRefused() {
+        shop.withBean(ScheduledTwice.class)
+                .run(context -> assertThat(context).getFailure().hasMessageContaining("still has @Scheduled"));
     }
 
     @Test
-    void aJobWithoutAServletServerGetsAWarning(CapturedOutput log) {
-        new ApplicationContextRunner().withConfiguration(STARTER).withBean(Suspicious.class)
-                .run(context -> assertThat(context).hasNotFailed());
-        assertThat(log).contains("clear() never runs");
+    void anIgnoredResultIsRefused() {
+        shop.withBean(ReturningFalse.class)
+                .run(context -> assertThat(context).getFailure().hasMessageContaining("returns boolean"));
+    }
+
+    @Test
+    void numericWeekdaysFailTheStart() {
+        shop.withBean(Quartz.class).run(context -> assertThat(context).getFailure().hasMessageContaining("MON-FRI"));
+    }
+
+    @ParameterizedTest
+    @CsvSource({"0 0 1 ? * 2-6,true", "0 0 1 ? * 6#3,true", "0 0 1 ? * 2 2100,true", "0 0 1 ? * FRI#3,false",
+        "0 0 1 * * 1,false", "0 1 * * 1,false"})
+    void onlyWeekdaysThatQuartzReadsDifferentlyAreRefused(String cron, boolean isRefused) {
+        assertThat(refusal(cron, "UTC", "", ZoneId.of("UTC")).contains("numeric weekdays")).isEqualTo(isRefused);
+    }
+
+    @ParameterizedTest
+    @CsvSource({"0 1 * * *,'','',Asia/Shanghai,true", "0 0 1 * * *,'','',Europe/London,true",
+        "0 * * * MON,'','',Asia/Shanghai,true", "0 * * * *,'',day,Asia/Shanghai,true",
+        "0 1 * * *,'','',Etc/UTC,false", "0 1 * * *,UTC,'',Asia/Shanghai,false",
+        "*/5 * * * *,'','',Asia/Shanghai,false", "0 */5 * * * ?,'','',Asia/Shanghai,false"})
+    void aMissingZoneIsRefusedWhereItMatters(String cron, String zone, String period, ZoneId jvm, boolean isRefused) {
+        assertThat(refusal(cron, zone, period, jvm).contains("has no zone")).isEqualTo(isRefused);
+    }
+
+    @Test
+    void aJobWithoutAServletServerIsRefused() {
+        var command = new ApplicationContextRunner().withConfiguration(STARTER).withBean(Nightly.class);
+        command.run(context -> assertThat(context).getFailure().hasMessageContaining("clear() would never run"));
+        command.withPropertyValues("xcron.enabled=false").run(context -> assertThat(context).hasNotFailed());
     }
 
     @Test
     void aDisabledStarterNeedsNoSettingsAndAcceptsH2() {
-        withDatabase(bare, "jdbc:h2:mem:").withBean(Suspicious.class)
+        withDatabase(bare, "jdbc:h2:mem:").withBean(Nightly.class)
                 .withPropertyValues("xcron.enabled=false", "xcron.create-tables=true").run(context -> {
                     assertThat(context).doesNotHaveBean(XcronEndpoint.class);
                     assertThat(scheduleAndCancel(context)).isFalse();
@@ -164,7 +196,7 @@ class StartupTest {
         Files.copy(CHECKOUT.resolve("src/sdk/sql/sqlite.sql"), folder.resolve("V2__xcron.sql"));
         try (TestNode node = new TestNode("2027-01-01T00:00:00Z")) {
             // With a job, the start fails unless the table of runs exists.
-            withDatabase(shop, "jdbc:sqlite:" + folder.resolve("shop.db")).withBean(Suspicious.class)
+            withDatabase(shop, "jdbc:sqlite:" + folder.resolve("shop.db")).withBean(Nightly.class)
                     .withBean(Xcron.class, node::client)
                     .withConfiguration(AutoConfigurations.of(FlywayAutoConfiguration.class))
                     .withPropertyValues("spring.flyway.locations=filesystem:" + folder)
