@@ -124,7 +124,7 @@ codes! {
         "Change or delete those tasks first.";
     Covered: 409 "covered" "Run is covered by a later one"
         "The task uses `last_success`, and the time window of a later run includes that of this one."
-        "If the later run is not done either, retry that one. To repeat work that is done, use a backfill.";
+        "If the later run is not done either, retry that one. To repeat work that is done, use a backfill with `again`.";
     Deleted: 409 "deleted" "Task was deleted"
         "The task was deleted, and its id stays reserved until its retention ends."
         "Choose another id, or add `revive=true`.";

@@ -193,10 +193,19 @@ def skip_next(task_id: str, /, *, idempotency_key: str | None = None) -> Call[t.
 
 
 def backfill(
-    task_id: str, /, start: str | datetime, end: str | datetime, *, idempotency_key: str | None = None
+    task_id: str,
+    /,
+    start: str | datetime,
+    end: str | datetime,
+    *,
+    again: bool = False,
+    idempotency_key: str | None = None,
 ) -> Call[t.BackfillResponse]:
-    """Runs the due times from `start` until before `end`. If the result has `next_from`, continue from there."""
-    period: t.BackfillRequest = {"from": start, "to": end}
+    """Runs the undone due times from `start` until before `end`, or with `again` all of them.
+
+    If the result has `next_from`, continue from there.
+    """
+    period = {"from": start, "to": end} | ({"again": True} if again else {})
     return _action(task_id, "backfill", idempotency_key, period)
 
 
