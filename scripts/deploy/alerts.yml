@@ -1,4 +1,8 @@
 # Alert rules for Prometheus, for a job named `xcron`. Prefix each `runbook_url` with the URL of your copy of the docs.
+#
+# `increase` needs two samples, so it misses what a node counts before its first scrape, or between two distant ones.
+# A rule for single events therefore also fires if its counter is not zero, and either differs from the last sample
+# before the window, or belongs to a process that has started since that sample.
 groups:
   - name: xcron
     rules:
@@ -43,7 +47,7 @@ groups:
           summary: Runs or periods are unfinished after their deadline
           runbook_url: doc/runbooks/work-overdue.md
       - alert: XcronMissed
-        expr: increase(xcron_outcomes_total{verdict=~"skipped_misfire|skipped_unknown"}[10m]) > 0
+        expr: increase(xcron_outcomes_total{verdict=~"skipped_misfire|skipped_unknown"}[10m]) > 0 or (xcron_outcomes_total{verdict=~"skipped_misfire|skipped_unknown"} > 0 unless xcron_outcomes_total{verdict=~"skipped_misfire|skipped_unknown"} == last_over_time(xcron_outcomes_total{verdict=~"skipped_misfire|skipped_unknown"}[1d] offset 10m)) or (xcron_outcomes_total{verdict=~"skipped_misfire|skipped_unknown"} > 0 and on (job, instance) process_start_time_seconds - last_over_time(process_start_time_seconds[1d] offset 10m) > 2)
         labels:
           severity: critical
         annotations:
@@ -122,7 +126,8 @@ groups:
           summary: A node's clock is skewed or has jumped
           runbook_url: doc/runbooks/clock-wrong.md
       - alert: XcronLeadersFlap
-        expr: sum by (job) (increase(xcron_leaderships_total[10m])) / max by (job) (xcron_groups) > 3
+        # The second term adds the restarts after which the counter was no lower than before, which `increase` cannot see.
+        expr: sum by (job) (increase(xcron_leaderships_total[10m]) + (clamp_min(changes(process_start_time_seconds[10m]) - resets(xcron_leaderships_total[10m]), 0) * min_over_time(xcron_leaderships_total[10m]) or 0 * resets(xcron_leaderships_total[10m]))) / max by (job) (xcron_groups) > 3
         for: 10m
         labels:
           severity: warning
@@ -138,7 +143,7 @@ groups:
           summary: A circuit breaker is open because a target is not responding
           runbook_url: doc/runbooks/breaker-open.md
       - alert: XcronFiresFail
-        expr: increase(xcron_outcomes_total{verdict="failed"}[15m]) > 0
+        expr: increase(xcron_outcomes_total{verdict="failed"}[15m]) > 0 or (xcron_outcomes_total{verdict="failed"} > 0 unless xcron_outcomes_total{verdict="failed"} == last_over_time(xcron_outcomes_total{verdict="failed"}[1d] offset 15m)) or (xcron_outcomes_total{verdict="failed"} > 0 and on (job, instance) process_start_time_seconds - last_over_time(process_start_time_seconds[1d] offset 15m) > 2)
         labels:
           severity: warning
         annotations:
@@ -201,7 +206,7 @@ groups:
           summary: Alert messages are not reaching a channel
           runbook_url: doc/runbooks/alert-channel-failing.md
       - alert: XcronReplicaDamaged
-        expr: xcron_replicas_damaged > 0 or increase(xcron_replica_faults_total[1h]) > 0
+        expr: xcron_replicas_damaged > 0 or increase(xcron_replica_faults_total[1h]) > 0 or (xcron_replica_faults_total > 0 unless xcron_replica_faults_total == last_over_time(xcron_replica_faults_total[1d] offset 1h)) or (xcron_replica_faults_total > 0 and on (job, instance) process_start_time_seconds - last_over_time(process_start_time_seconds[1d] offset 1h) > 2)
         labels:
           severity: critical
         annotations:
@@ -216,7 +221,7 @@ groups:
           summary: Nodes run different releases
           runbook_url: doc/runbooks/versions-differ.md
       - alert: XcronBug
-        expr: increase(xcron_low_water_healed_total[1h]) + increase(xcron_unsafe_changes_refused_total[1h]) > 0
+        expr: increase(xcron_low_water_healed_total[1h]) > 0 or (xcron_low_water_healed_total > 0 unless xcron_low_water_healed_total == last_over_time(xcron_low_water_healed_total[1d] offset 1h)) or (xcron_low_water_healed_total > 0 and on (job, instance) process_start_time_seconds - last_over_time(process_start_time_seconds[1d] offset 1h) > 2) or increase(xcron_unsafe_changes_refused_total[1h]) > 0 or (xcron_unsafe_changes_refused_total > 0 unless xcron_unsafe_changes_refused_total == last_over_time(xcron_unsafe_changes_refused_total[1d] offset 1h)) or (xcron_unsafe_changes_refused_total > 0 and on (job, instance) process_start_time_seconds - last_over_time(process_start_time_seconds[1d] offset 1h) > 2)
         labels:
           severity: warning
         annotations:

@@ -53,3 +53,56 @@ tests:
       - expr: count by (instance) (ALERTS{alertname="XcronReceiversUnreachable",alertstate="firing"})
         eval_time: 20m
         exp_samples: [{labels: '{instance="a"}', value: 1}]
+  - name: >-
+      counts before the first scrape. a returns from an outage, b is new, c restarts and counts as much again, and d was
+      not scraped for a while. e has only old counts, and f restarts without any
+    interval: 1m
+    input_series:
+      - {series: 'process_start_time_seconds{job="xcron",instance="a"}', values: 10x99 stale _x98 12000x100}
+      - {series: 'xcron_outcomes_total{job="xcron",instance="a",verdict="skipped_misfire"}', values: 0x99 stale _x98 3x100}
+      - {series: 'process_start_time_seconds{job="xcron",instance="b"}', values: _x199 12000x100}
+      - {series: 'xcron_outcomes_total{job="xcron",instance="b",verdict="skipped_misfire"}', values: _x199 3x100}
+      - {series: 'process_start_time_seconds{job="xcron",instance="c"}', values: 10x199 12000x100}
+      - {series: 'xcron_outcomes_total{job="xcron",instance="c",verdict="skipped_misfire"}', values: 3x300}
+      - {series: 'process_start_time_seconds{job="xcron",instance="d"}', values: 10x99 stale _x98 10x100}
+      - {series: 'xcron_outcomes_total{job="xcron",instance="d",verdict="skipped_misfire"}', values: 1x99 stale _x98 3x100}
+      - {series: 'process_start_time_seconds{job="xcron",instance="e"}', values: 10x99 stale _x98 10x100}
+      - {series: 'xcron_outcomes_total{job="xcron",instance="e",verdict="skipped_misfire"}', values: 3x99 stale _x98 3x100}
+      - {series: 'process_start_time_seconds{job="xcron",instance="f"}', values: 10x199 12000x100}
+      - {series: 'xcron_outcomes_total{job="xcron",instance="f",verdict="skipped_misfire"}', values: 3x199 0x100}
+      - {series: 'xcron_outcomes_total{job="xcron",instance="a",verdict="failed"}', values: 0x99 stale _x98 3x100}
+      - {series: 'xcron_replica_faults_total{job="xcron",instance="a"}', values: 0x99 stale _x98 3x100}
+      - {series: 'xcron_outcomes_total{job="xcron",instance="c",verdict="failed"}', values: 3x300}
+      - {series: 'xcron_replica_faults_total{job="xcron",instance="c"}', values: 3x300}
+      - {series: 'xcron_low_water_healed_total{job="xcron",instance="a"}', values: 0x99 stale _x98 3x100}
+      - {series: 'xcron_unsafe_changes_refused_total{job="xcron",instance="c"}', values: 3x300}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 205m
+        exp_samples:
+          - {labels: '{alertname="XcronMissed",instance="a"}', value: 1}
+          - {labels: '{alertname="XcronMissed",instance="b"}', value: 1}
+          - {labels: '{alertname="XcronMissed",instance="c"}', value: 1}
+          - {labels: '{alertname="XcronMissed",instance="d"}', value: 1}
+          - {labels: '{alertname="XcronFiresFail",instance="a"}', value: 1}
+          - {labels: '{alertname="XcronFiresFail",instance="c"}', value: 1}
+          - {labels: '{alertname="XcronReplicaDamaged",instance="a"}', value: 1}
+          - {labels: '{alertname="XcronReplicaDamaged",instance="c"}', value: 1}
+          - {labels: '{alertname="XcronBug",instance="a"}', value: 1}
+          - {labels: '{alertname="XcronBug",instance="c"}', value: 1}
+      - expr: ALERTS
+        eval_time: 270m
+        exp_samples: []
+  - name: a node in a crash loop wins its groups before each first scrape; in the job `other` a node restarts once
+    interval: 1m
+    input_series:
+      - {series: 'xcron_groups{job="xcron",instance="a"}', values: 8x30}
+      - {series: 'xcron_leaderships_total{job="xcron",instance="a"}', values: 8x30}
+      - {series: 'process_start_time_seconds{job="xcron",instance="a"}', values: 0+60x30}
+      - {series: 'xcron_groups{job="other",instance="b"}', values: 8x30}
+      - {series: 'xcron_leaderships_total{job="other",instance="b"}', values: 8x30}
+      - {series: 'process_start_time_seconds{job="other",instance="b"}', values: 0x9 600x20}
+    promql_expr_test:
+      - expr: count by (job) (max_over_time(ALERTS{alertname="XcronLeadersFlap",alertstate="firing"}[30m]))
+        eval_time: 30m
+        exp_samples: [{labels: '{job="xcron"}', value: 1}]
