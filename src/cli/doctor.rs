@@ -218,7 +218,7 @@ fn proxy(config: &Config) -> Option<Finding> {
         None => return None,
     };
     Some(Warning(format!(
-        "{sign}, but the node requires no token: anyone who can reach the proxy has full access; set require_token"
+        "{sign}, but the node requires no token: anyone who can reach the proxy can change every task; set require_token"
     )))
 }
 

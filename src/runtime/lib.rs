@@ -1,6 +1,7 @@
 //! Process-level services for all parts of a node: time, random numbers, threads, metrics, disk space, open files and
 //! secrets.
 
+pub mod account;
 pub mod blocking;
 pub mod clock;
 pub mod disk;

@@ -56,7 +56,7 @@ settings! {
         #[arg(value_parser = listen::parse)]
         #[serde(deserialize_with = "listen::deserialize")]
         listen: SocketAddr = SocketAddr::from(([127, 0, 0, 1], 8_000)), "IP:PORT";
-        /// Allow a non-loopback `listen` address without TLS or tokens. Every client that reaches it has full access
+        /// Allow a non-loopback `listen` address without TLS or tokens. Every client that reaches it can change every task
         #[arg(action = clap::ArgAction::Set, value_parser = BoolishValueParser::new())]
         #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         allow_remote: bool = false, "BOOL";

@@ -32,6 +32,25 @@ async fn a_first_node_refuses_a_pem_file() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn only_a_new_cluster_refuses_a_key_with_a_byte_order_mark() {
+    let place = Place::new();
+    let (launch, secret) = (place.node().set("groups", 1), place.data().join("secret"));
+    let marked = format!("\u{feff}{}", ends("key generate", 0, "xcron-key-"));
+    fs::create_dir_all(place.data()).expect("writable");
+    fs::write(&secret, &marked).expect("writable");
+
+    let Err(ended) = launch.try_start().await else {
+        panic!("the node has started")
+    };
+    assert!(ended.stderr.contains("invisible mark"), "{ended}");
+
+    fs::remove_file(&secret).expect("writable");
+    launch.start().await.terminate().await;
+    fs::write(&secret, marked).expect("writable");
+    launch.start().await.logs("counts as part of its first key").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn init_refuses_a_pem_file() {
     let mut cluster = Cluster::waiting(0).await;
     fs::write(cluster.secret_file(), PEM).expect("writable");

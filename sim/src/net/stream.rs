@@ -11,6 +11,7 @@ use bytes::{Buf, Bytes};
 use futures_util::future::BoxFuture;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use xcron_cluster::net::{Dial, ListenPeers, PeerStream};
+use xcron_runtime::account::ClientAccount;
 use xcron_server as api;
 
 use crate::net::{Inner, Net, NetHost, RESEND_US, Travel, Waiting, What, host_at};
@@ -425,6 +426,10 @@ impl api::Listen for SimListener {
 
     async fn accept(&mut self) -> io::Result<(SimStream, SocketAddr)> {
         self.next().await
+    }
+
+    fn account(_: &SimStream, _: SocketAddr) -> ClientAccount {
+        ClientAccount::owner()
     }
 }
 

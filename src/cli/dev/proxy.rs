@@ -9,7 +9,7 @@ use anyhow::Context;
 use bytes::Bytes;
 use http_body_util::{BodyExt, Either, Full, Limited};
 use hyper::body::Incoming;
-use hyper::header::{HeaderValue, ORIGIN, REFRESH};
+use hyper::header::{HeaderValue, ORIGIN, REFRESH, VIA};
 use hyper::service::service_fn;
 use hyper::{Request, Response, StatusCode, client, server};
 use hyper_util::rt::TokioIo;
@@ -17,6 +17,7 @@ use tokio::net::TcpStream;
 use tokio::sync::{mpsc, oneshot};
 
 use xcron_bench::receiver::accept;
+use xcron_runtime::account::ClientAccount;
 use xcron_server::node::listen;
 
 const LINE_BYTES_MAX: usize = 100;
@@ -48,7 +49,9 @@ pub fn start(nodes: Vec<SocketAddr>, lines: mpsc::Sender<TypedLine>) -> anyhow::
     tokio::spawn(accept(listener, move |stream| {
         let proxy = proxy.clone();
         async move {
-            let service = service_fn(|request| proxy.respond(request));
+            let Ok(client) = stream.peer_addr() else { return };
+            let is_owner = ClientAccount::of(&stream, client).is_owner().await;
+            let service = service_fn(|request| proxy.respond(request, is_owner));
             // The page notices a broken connection, and makes another.
             drop(
                 server::conn::http1::Builder::new()
@@ -61,7 +64,7 @@ pub fn start(nodes: Vec<SocketAddr>, lines: mpsc::Sender<TypedLine>) -> anyhow::
 }
 
 impl Proxy {
-    async fn respond(&self, mut request: Request<Incoming>) -> ProxyResponse {
+    async fn respond(&self, mut request: Request<Incoming>, is_owner: bool) -> ProxyResponse {
         if request.uri().path() == "/dev" {
             return self.press(request).await;
         }
@@ -69,6 +72,10 @@ impl Proxy {
         request
             .headers_mut()
             .insert("xcron-dev", HeaderValue::from_static("true"));
+        // The nodes see this process's account, and would give their secrets to its clients.
+        if !is_owner {
+            request.headers_mut().insert(VIA, HeaderValue::from_static("1.1 xcron"));
+        }
         for node in &self.nodes {
             let Ok(stream) = TcpStream::connect(node).await else {
                 continue;

@@ -3,7 +3,7 @@
 use crate::form::{read, url};
 use crate::origin::{SEGMENT_ENDS, after_origin};
 use crate::target::{Target, bare_target, target_of};
-use crate::task::{Definition, HIDDEN};
+use crate::task::{Definition, HIDDEN, secret};
 use xcron_types::json::{Fault, Invalid, JsonMembers, malformed, must_be, parse};
 use xcron_types::limits::BULK_PATCH_BYTES_MAX;
 use xcron_types::operations::BulkUpdate;
@@ -147,6 +147,12 @@ impl UrlMove {
             return Err(malformed("`update.to` is the same prefix as `update.from`"));
         }
         Ok(Self { from, to })
+    }
+
+    /// Whether the move takes a secret in the query of one of the task's URLs to another scheme, host or port.
+    pub fn exposes_url_secret(&self, task: &Definition) -> bool {
+        let mut moved_urls = task.callback.urls().filter_map(|(_, url)| self.moved(url));
+        self.from.target != self.to.target && moved_urls.any(|url| secret::values(&url).next().is_some())
     }
 
     /// Returns the new form of `url`, or `None` if it stays.

@@ -61,11 +61,6 @@ fn convert_result(detail: Option<&AttemptDetail>, visibility: UrlVisibility) -> 
     }
 }
 
-/// Whether the client may see free text that could contain secrets. That takes the same right as seeing whole URLs.
-fn may_see_secrets(visibility: UrlVisibility) -> bool {
-    visibility == UrlVisibility::Whole
-}
-
 /// Converts the stored result of an attempt to its API form. With [`UrlVisibility::Masked`], the response's body and
 /// the error's message are omitted, because they could contain secrets.
 ///
@@ -74,7 +69,7 @@ pub fn captured(
     stored: Option<&Captured>,
     visibility: UrlVisibility,
 ) -> (Option<AttemptResponse>, Option<AttemptError>, Option<BodyFault>) {
-    let shows_text = may_see_secrets(visibility);
+    let shows_text = visibility.shows_text();
     match stored {
         Some(Captured::Response {
             status,
@@ -112,7 +107,7 @@ pub fn captured(
 
 /// Converts a job's report to its API form. Its message and output are omitted unless the client may see secrets.
 fn convert_report(stored: &StoredReport, visibility: UrlVisibility) -> AttemptReport {
-    let shows_text = may_see_secrets(visibility);
+    let shows_text = visibility.shows_text();
     let text = |text: &String| (shows_text && !text.is_empty()).then(|| text.clone());
     AttemptReport {
         at: Timestamp::from_millis(stored.at_ms),

@@ -31,7 +31,9 @@ pub fn is_secret(header: &str) -> bool {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UrlVisibility {
     Whole,
-    /// The secrets in the query are hidden.
+    /// The secrets in the query are hidden, but responses and the output of jobs are not.
+    OnlyUrlsMasked,
+    /// The secrets in the query are hidden, and so is free text that could contain secrets, such as responses.
     Masked,
 }
 
@@ -39,8 +41,13 @@ impl UrlVisibility {
     pub fn url(self, url: &str) -> Cow<'_, str> {
         match self {
             Self::Whole => url.into(),
-            Self::Masked => masked(url).into(),
+            Self::OnlyUrlsMasked | Self::Masked => masked(url).into(),
         }
+    }
+
+    /// Whether the caller sees the text of responses, errors and reports.
+    pub fn shows_text(self) -> bool {
+        self != Self::Masked
     }
 }
 

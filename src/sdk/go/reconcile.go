@@ -7,7 +7,9 @@ import (
 	"maps"
 	"net/http"
 	"net/url"
+	"regexp"
 	"slices"
+	"strings"
 	"time"
 )
 
@@ -105,6 +107,16 @@ func (r *reconciliation) listIntact(ctx context.Context, beforeMs int64) {
 	}
 }
 
+// isShownAs reports whether a node may show the URL whole as shown, in which *** stands for a secret.
+func isShownAs(whole, shown string) bool {
+	if !strings.Contains(shown, "=***") {
+		return whole == shown
+	}
+	pattern := strings.ReplaceAll(regexp.QuoteMeta(shown), regexp.QuoteMeta("=***"), "=[^&]*")
+	matches, err := regexp.MatchString("^"+pattern+"$", whole)
+	return err == nil && matches
+}
+
 // diagnose chooses the repair of an overdue timer's task. A task that is due after latestMs counts as postponed.
 func (r *reconciliation) diagnose(task *Task, latestMs int64) repair {
 	switch {
@@ -112,7 +124,7 @@ func (r *reconciliation) diagnose(task *Task, latestMs int64) repair {
 		return repairReplace
 	case task.Paused != nil:
 		return repairNothing
-	case task.Callback.URL != r.tasks.url || task.Callback.SignWith != r.tasks.signWith:
+	case !isShownAs(r.tasks.url, task.Callback.URL) || task.Callback.SignWith != r.tasks.signWith:
 		return repairReplace
 	case len(task.Retrying) > 0:
 		// A replacement would restart the time after which xcron alerts.

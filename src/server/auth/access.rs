@@ -18,6 +18,7 @@ use hyper::http::uri::PathAndQuery;
 use hyper::{Method, Uri};
 use parking_lot::Mutex;
 
+use crate::auth::access::secrets::SecretAccess;
 use crate::foresight::Foresight;
 use crate::http::error::ApiError;
 use crate::http::operation::is_monitoring;
@@ -37,6 +38,7 @@ use xcron_types::jobs::REPORTS_PATH;
 use xcron_types::problem::Code;
 
 pub(crate) mod party;
+pub(crate) mod secrets;
 
 /// The name of a caller without a token.
 pub(crate) const ANYBODY: &str = "anybody";
@@ -52,7 +54,7 @@ const REVOKED_INTERVAL: Duration = Duration::from_secs(1);
 /// What the settings say about requests without a token.
 #[derive(Clone, Debug)]
 pub struct AccessRules {
-    /// They may do everything.
+    /// They may do everything, except that [`SecretAccess`] guards the secrets.
     pub is_open: bool,
     /// Most requests of one token, or of one address without a token.
     pub requests_per_second: Option<NonZeroU32>,
@@ -96,13 +98,14 @@ struct Tokens {
 type Callers = Arc<HashMap<TokenDigest, (Caller, Option<u64>)>>;
 
 /// Who has sent a request.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub(crate) struct Caller {
     /// The name of the token.
     pub(crate) name: Arc<str>,
     pub(crate) scope: Scope,
     /// The only namespace that it can use.
     pub(crate) namespace: Option<Namespace>,
+    pub(crate) secrets: SecretAccess,
 }
 
 /// Why it is not known who has sent a request.
@@ -183,12 +186,19 @@ impl Access {
         &self.0.rules.trusted_proxies
     }
 
-    /// Whether requests without a token may do everything.
+    /// Whether requests need no token.
     pub(crate) fn is_open(&self) -> bool {
         self.0.rules.is_open
     }
 
-    pub(crate) fn identify(&self, headers: &HeaderMap, path: &str, client: IpAddr) -> Identified {
+    /// `without_token` is the caller's access to secrets if it has no token, and the node needs none.
+    pub(crate) fn identify(
+        &self,
+        headers: &HeaderMap,
+        path: &str,
+        client: IpAddr,
+        without_token: SecretAccess,
+    ) -> Identified {
         let token = self.token(headers);
         let job = path.strip_prefix(REPORTS_PATH).and_then(|token| {
             self.0
@@ -200,8 +210,10 @@ impl Access {
             // A browser that is left open keeps sending its cookie, which is no use worth reporting.
             Some(token) => self.look_up(TokenDigest::of(token), bearer(headers).is_some()),
             None if headers.contains_key(CALLBACK) => self.callback_without_token(),
-            None if bearer(headers).is_some() => self.without_token(path, client).or(Err(Unidentified::Unknown)),
-            None => self.without_token(path, client),
+            None if bearer(headers).is_some() => self
+                .without_token(path, client, without_token)
+                .or(Err(Unidentified::Unknown)),
+            None => self.without_token(path, client, without_token),
         };
         let caller = job.map_or(caller, |namespace| Err(Unidentified::Job(namespace)));
         if is_monitoring(path) {
@@ -275,10 +287,13 @@ impl Access {
         cookie(headers, TOKEN_COOKIE).filter(is_good)
     }
 
-    fn without_token(&self, path: &str, client: IpAddr) -> Result<Caller, Unidentified> {
+    fn without_token(&self, path: &str, client: IpAddr, secrets: SecretAccess) -> Result<Caller, Unidentified> {
         let rules = &self.0.rules;
         if rules.is_open {
-            return Ok(Caller::anybody());
+            return Ok(Caller {
+                secrets,
+                ..Caller::anybody()
+            });
         }
         if path.starts_with("/xcron/") && rules.compat_without_token.contains(client) {
             return Ok(Caller {
@@ -299,7 +314,10 @@ impl Access {
         let directory = self.0.directory.get();
         let callers = directory.and_then(|directory| self.callers(directory.as_ref()));
         match callers.map(|_| self.0.tokens.lock().has_teams) {
-            Some(false) => Ok(Caller::anybody()),
+            Some(false) => Ok(Caller {
+                secrets: SecretAccess::Denied,
+                ..Caller::anybody()
+            }),
             Some(true) => Err(Unidentified::Callback),
             None => Err(Unidentified::Unconfirmed),
         }
@@ -349,6 +367,7 @@ impl Access {
                     name: name.as_str().into(),
                     scope: token.scope,
                     namespace,
+                    secrets: SecretAccess::Granted,
                 };
                 Some((token.digest, (caller, token.expire_ms)))
             };
@@ -374,12 +393,13 @@ impl Caller {
         RequestClient::Token(of_team.unwrap_or_else(|| self.name.clone()))
     }
 
-    /// Somebody who needs no token.
+    /// Somebody who needs no token, and may do everything.
     pub(crate) fn anybody() -> Self {
         Self {
             name: ANYBODY.into(),
             scope: Scope::Admin,
             namespace: None,
+            secrets: SecretAccess::Granted,
         }
     }
 }

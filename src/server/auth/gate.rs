@@ -9,6 +9,7 @@ use http::{HeaderValue, Uri};
 use url::form_urlencoded;
 
 use crate::auth::access::party::Party;
+use crate::auth::access::secrets::leads_to_secrets;
 use crate::auth::access::{Caller, Identified, Unidentified, admit};
 use crate::auth::audit::Audit;
 use crate::auth::audit::Change;
@@ -80,6 +81,13 @@ pub(crate) async fn authorize_and_audit<Fut: Future<Output = Response>>(
     handler: impl FnOnce(Request) -> Fut,
 ) -> Response {
     if let Err(error) = admit(endpoint, &mut request) {
+        return Box::pin(refuse_and_log(endpoint, context, &mut request, error)).await;
+    }
+
+    if leads_to_secrets(&endpoint.operation)
+        && let Ok(secrets) = Caller::of(request.extensions()).map(|caller| caller.secrets.clone())
+        && let Err(error) = Box::pin(secrets.require()).await
+    {
         return Box::pin(refuse_and_log(endpoint, context, &mut request, error)).await;
     }
 

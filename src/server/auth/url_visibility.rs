@@ -10,7 +10,18 @@ pub(crate) use xcron_core::task::secret::UrlVisibility;
 
 impl Input for UrlVisibility {
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
-        let may_write = Caller::of(&request.parts.extensions).is_ok_and(|caller| caller.scope >= Scope::Write);
-        Ok(if may_write { Self::Whole } else { Self::Masked })
+        Ok(Caller::of(&request.parts.extensions).map_or(Self::Masked, Caller::url_visibility))
+    }
+}
+
+impl Caller {
+    pub(crate) fn url_visibility(&self) -> UrlVisibility {
+        if self.scope < Scope::Write {
+            UrlVisibility::Masked
+        } else if self.secrets.is_known_to_be_granted() {
+            UrlVisibility::Whole
+        } else {
+            UrlVisibility::OnlyUrlsMasked
+        }
     }
 }

@@ -13,6 +13,7 @@ use hyper::{Method, StatusCode, Uri};
 use parking_lot::Mutex;
 
 use crate::auth::access::Caller;
+use crate::auth::url_visibility::UrlVisibility;
 use xcron_core::access::Scope;
 use xcron_dashboard::ACCEPTS_RECENT;
 use xcron_runtime::clock::Clock;
@@ -30,6 +31,7 @@ const BYTES_MAX: usize = 256 << 10;
 #[derive(Clone, PartialEq, Eq)]
 pub(super) struct Key {
     scope: Scope,
+    visibility: UrlVisibility,
     namespace: Option<Namespace>,
     uri: Uri,
 }
@@ -57,6 +59,7 @@ impl SharedReads {
         let caller = Caller::of(request.extensions()).ok()?;
         Some(Key {
             scope: caller.scope,
+            visibility: caller.url_visibility(),
             namespace: caller.namespace.clone(),
             uri: request.uri().clone(),
         })
@@ -132,7 +135,12 @@ mod tests {
 
     fn key(scope: Scope, namespace: &str, path: &str) -> Key {
         let (namespace, uri) = (namespace.parse().ok(), path.parse().expect("a path"));
-        Key { scope, namespace, uri }
+        Key {
+            scope,
+            visibility: UrlVisibility::Whole,
+            namespace,
+            uri,
+        }
     }
 
     async fn read(shared: &SharedReads, key: Key, status: u16, text: &'static str) -> Bytes {

@@ -27,9 +27,10 @@ use crate::http::context::Server;
 use crate::http::guard::AcceptedHost;
 use crate::http::tls;
 use crate::{Access, Audit, Bodies, Certificate, Guard, Metrics};
-use admission::Admission;
+use admission::{Admission, Peer};
 use slots::{Slot, Slots};
 use stall::{Limits, Stalling};
+use xcron_runtime::account::ClientAccount;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
 
@@ -58,6 +59,11 @@ pub trait Listen: Send + 'static {
     /// The next connection and the address of its client. The future may be dropped before it completes; no connection may be
     /// lost then.
     fn accept(&mut self) -> impl Future<Output = io::Result<(Self::Io, SocketAddr)>> + Send;
+
+    /// The account of a connection's client. By default, it is unknown.
+    fn account(_io: &Self::Io, _client: SocketAddr) -> ClientAccount {
+        ClientAccount::default()
+    }
 }
 
 impl Listen for TcpListener {
@@ -70,6 +76,10 @@ impl Listen for TcpListener {
         drop(stream.set_nodelay(true));
         // A socket on `[::]` reports an IPv4 client as `::ffff:a.b.c.d`, but logs and limits need one form.
         Ok((stream, SocketAddr::new(peer.ip().to_canonical(), peer.port())))
+    }
+
+    fn account(io: &TcpStream, client: SocketAddr) -> ClientAccount {
+        ClientAccount::of(io, client)
     }
 }
 
@@ -139,10 +149,11 @@ pub async fn serve<L: Listen>(mut listener: L, parts: ServerParts, shutdown: imp
             }
             io = next(&mut listener, &slots, &mut held) => io,
         };
-        let (io, client) = io;
+        let (io, address) = io;
+        let account = Arc::new(L::account(&io, address));
         let accepted = Accepted {
             io: Box::new(io),
-            client,
+            client: Peer { address, account },
             admission: admission.clone(),
             slot: Arc::new(slots.enter()),
             stopping: stopping.clone(),
@@ -203,7 +214,7 @@ impl<T: AsyncRead + AsyncWrite + Unpin + Send> Stream for T {}
 /// A client's connection that has been given one of the server's connection slots.
 struct Accepted {
     io: Box<dyn Stream>,
-    client: SocketAddr,
+    client: Peer,
     admission: Arc<Admission>,
     slot: Arc<Slot>,
     /// The sender is dropped when the server stops.
@@ -228,7 +239,7 @@ impl Accepted {
 
     /// Does the TLS handshake. Returns `None` if the handshake fails, or the connection must close first.
     async fn secured(mut self, tls: &TlsAcceptor) -> Option<Self> {
-        let (parts, client) = (&self.admission.parts, self.client);
+        let (parts, client) = (&self.admission.parts, self.client.address);
         let handshake = tokio::select! {
             biased;
             handshake = timeout(parts.limits.header_timeout, tls::accept(tls, self.io)) => handshake,
@@ -270,7 +281,7 @@ async fn connection(
         clock: admission.parts.clock.clone(),
     });
     let accepted_host = AcceptedHost::default();
-    let service = service_fn(move |request| admission.respond(request, client, &own_slot, &server, &accepted_host));
+    let service = service_fn(move |request| admission.respond(request, &client, &own_slot, &server, &accepted_host));
     let io = Stalling::new(
         io,
         slot.clone(),

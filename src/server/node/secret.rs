@@ -19,6 +19,9 @@ use xcron_storage::identity::{DataDirectory, SECRET_FILE};
 const UNKNOWN_KEYS: &str = "it contains none of the keys in use, so the nodes would lose contact. Add the new key on its own line, and \
      remove the old one once every node has the new one";
 
+const MARK_REFUSAL: &str = "a key has an invisible mark, such as a byte order mark (BOM), so a copy without it would be another key. \
+     Replace the file's text with the output of 'xcron key generate', saved as UTF-8 without a BOM";
+
 const READABLE_BY_ALL: u32 = 0o004;
 
 /// The secret of a node that has opened its world. A world with neither a secret nor peers gets one for this run.
@@ -103,19 +106,37 @@ pub fn check_files(config: &Config, now_ms: u64) -> Result<(), String> {
 
 /// The node's key files that contain a public key.
 pub fn public_key_files(config: &Config) -> Vec<PathBuf> {
-    // A pipe can be read only once, so it is left for the node to read. The health report still covers it.
+    key_files_where(config, has_public_key)
+}
+
+/// The node's key files whose text passes `test`.
+fn key_files_where(config: &Config, test: fn(&str) -> bool) -> Vec<PathBuf> {
+    // A pipe can be read only once, so it is left for the node to read. The health report still covers its public keys.
     let files = [path(config), config.header_key_file.clone()]
         .into_iter()
         .filter(|path| path.is_file());
     files
-        .filter(|path| read_key_file(path).is_ok_and(|(text, _)| has_public_key(&text)))
+        .filter(|path| read_key_file(path).is_ok_and(|(text, _)| test(&text)))
         .collect()
 }
 
-/// Why this node must not initialise an empty cluster. The node may still join or restore a cluster that depends on a public key.
+/// Whether a key contains a byte order mark or a character without width, which a copy of the key would lose.
+fn has_invisible_mark(text: &str) -> bool {
+    let is_mark = |letter| matches!(letter, '\u{feff}' | '\u{200b}'..='\u{200f}' | '\u{2060}');
+    key_lines(text).is_ok_and(|keys| keys.iter().any(|key| key.contains(is_mark)))
+}
+
+/// Why this node must not initialise an empty cluster. The node may still join or restore a cluster that depends on such a key.
 pub(super) fn refusal_of_new_cluster(config: &Config) -> Option<BootstrapError> {
-    let path = public_key_files(config).into_iter().next()?;
-    let advice = format!("{PEM_REFUSAL}, and start the node again");
+    let (path, refusal) = match public_key_files(config).into_iter().next() {
+        Some(path) => (path, PEM_REFUSAL),
+        None => (
+            key_files_where(config, has_invisible_mark).into_iter().next()?,
+            MARK_REFUSAL,
+        ),
+    };
+
+    let advice = format!("{refusal}, and start the node again");
     Some(if path == config.header_key_file {
         BootstrapError::HeaderKeys { path, what: advice }
     } else {

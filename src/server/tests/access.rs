@@ -16,6 +16,7 @@ fn caller(scope: Scope, namespace: Option<&str>) -> Caller {
         name: "deploy".into(),
         scope,
         namespace: namespace.map(|name| Namespace::parse(name).expect("a name")),
+        ..Caller::anybody()
     }
 }
 

@@ -191,8 +191,7 @@ fn to_response(ListedRun { summary, stage, .. }: ListedRun, visibility: UrlVisib
 
     // One outcome can stand for several due times, as when a series of them was skipped.
     let due_time_count = run.outcome.map_or(1, |outcome| outcome.count);
-    // A receiver's response may contain secrets, so only a caller who may see unmasked URLs gets its excerpt.
-    let shows_excerpt = visibility == UrlVisibility::Whole && !summary.excerpt.is_empty();
+    let shows_excerpt = visibility.shows_text() && !summary.excerpt.is_empty();
 
     Run {
         task: summary.task.id().to_owned(),

@@ -89,7 +89,7 @@ fn identify(access: &Access, authorization: Option<&str>, path: &str) -> Result<
     if let Some(text) = authorization {
         headers.insert(AUTHORIZATION, HeaderValue::from_str(text).expect("a header"));
     }
-    let Identified(caller) = access.identify(&headers, path, CLIENT);
+    let Identified(caller) = access.identify(&headers, path, CLIENT, SecretAccess::Denied);
     caller
         .map(|caller| (caller.name.to_string(), caller.scope))
         .map_err(|why| format!("{why:?}"))
@@ -162,15 +162,20 @@ fn clients_of_the_original_api_need_no_token_from_known_networks() {
     let access = access(false, true);
     let compat = identify(&access, None, "/xcron/createTask");
     assert_eq!(compat, Ok(("anybody".to_owned(), Scope::Write)));
-    let Identified(foreign) = access.identify(&HeaderMap::new(), "/xcron/createTask", [10, 0, 1, 7].into());
-    assert_eq!(foreign, Err(Unidentified::NoToken));
+    let Identified(foreign) = access.identify(
+        &HeaderMap::new(),
+        "/xcron/createTask",
+        [10, 0, 1, 7].into(),
+        SecretAccess::Denied,
+    );
+    assert_eq!(foreign.err(), Some(Unidentified::NoToken));
 }
 
 fn as_callback(access: &Access, authorization: Option<&'static str>) -> Result<Arc<str>, Unidentified> {
     let mut headers = HeaderMap::new();
     headers.insert("xcron-task-id", HeaderValue::from_static("t"));
     headers.extend(authorization.map(|text| (AUTHORIZATION, HeaderValue::from_static(text))));
-    let Identified(caller) = access.identify(&headers, "/xcron/createTask", CLIENT);
+    let Identified(caller) = access.identify(&headers, "/xcron/createTask", CLIENT, SecretAccess::Denied);
     caller.map(|caller| caller.name)
 }
 
@@ -220,6 +225,7 @@ fn a_token_of_a_namespace_sees_only_that_one() {
         name: "biller".into(),
         scope: Scope::Write,
         namespace: Some(Namespace::parse("billing").expect("a name")),
+        ..Caller::anybody()
     };
     let mut call = endpoint(Operation::post("/v1/tasks"));
     Namespace::describe(&mut call.signature);

@@ -9,6 +9,7 @@ use axum::body::Body;
 use axum::response::Response;
 use futures_util::future::BoxFuture;
 use hyper::body::Incoming;
+use hyper::header::HeaderName;
 use hyper::{HeaderMap, Request};
 use tower_service::Service as _;
 use tracing::warn;
@@ -16,6 +17,7 @@ use uuid::Uuid;
 
 use crate::auth::access::Identified;
 use crate::auth::access::party::Party;
+use crate::auth::access::secrets::SecretAccess;
 use crate::http::context::add_request_id_and_log;
 use crate::http::context::{Context, Server, new_id};
 use crate::http::error::ApiError;
@@ -26,8 +28,19 @@ use crate::http::server::shares::{LimitReached, Permits, Shares};
 use crate::http::server::slots::Slot;
 use crate::http::server::streamed::{BusyConnection, keep_busy_until_body_ends};
 use crate::http::waiting::{INIT, RESTORE};
+use xcron_runtime::account::ClientAccount;
 use xcron_runtime::log_limit::LogLimit;
 use xcron_types::problem::Code;
+use xcron_types::webhook;
+
+/// Every callback, batch of callbacks and alert for a webhook has this header.
+const SENT_BY_NODE: HeaderName = HeaderName::from_static(webhook::ID);
+
+/// The other end of a connection, which may be a proxy.
+pub(super) struct Peer {
+    pub(super) address: SocketAddr,
+    pub(super) account: Arc<ClientAccount>,
+}
 
 /// Admits requests and passes them to the routes. Shared by all connections of a server.
 pub(super) struct Admission {
@@ -68,7 +81,7 @@ impl Admission {
     pub(super) fn respond(
         &self,
         mut request: Request<Incoming>,
-        peer: SocketAddr,
+        peer: &Peer,
         slot: &Arc<Slot>,
         server: &Arc<Server>,
         accepted_host: &AcceptedHost,
@@ -76,8 +89,13 @@ impl Admission {
         slot.set_busy();
 
         let access = &self.parts.access;
-        let source = self.find_source(request.headers(), peer);
-        let identity = access.identify(request.headers(), request.uri().path(), source.client.ip());
+        let source = self.find_source(request.headers(), peer.address);
+        let secrets = if source.is_forwarded || request.headers().contains_key(SENT_BY_NODE) {
+            SecretAccess::Denied
+        } else {
+            SecretAccess::IfOwner(peer.account.clone())
+        };
+        let identity = access.identify(request.headers(), request.uri().path(), source.client.ip(), secrets);
         access.note_if_revoked(&identity, &request);
         let context = self.new_context(&source, server);
 
@@ -222,7 +240,7 @@ impl Admission {
                 %peer,
                 omitted,
                 "a proxy forwarded a request to this node, which listens on loopback and needs no token: anyone who can reach the \
-                 proxy has full access. Set require_token"
+                 proxy can change every task. Set require_token"
             );
             audit.record_forwarded(clock.wall_ms());
         }

@@ -25,7 +25,7 @@ use xcron_core::signing::OriginMove;
 use xcron_core::target::target_of;
 use xcron_core::task::{Definition, Life, Phase, TaskView};
 use xcron_types::id::{FireId, Namespace};
-use xcron_types::json::Invalid;
+use xcron_types::json::{Invalid, malformed};
 use xcron_types::language::Language;
 use xcron_types::operations::BulkUpdate;
 use xcron_types::problem::Code;
@@ -44,6 +44,8 @@ pub(super) struct Updater {
     edit: BulkEdit,
     /// Whether the filter names an owner, whose tasks are then changed too.
     includes_owned: bool,
+    /// Whether a move may take the secrets in a URL's query to another host.
+    may_move_url_secrets: bool,
     /// The edit by which the old origin's secret also signs the requests to the new one.
     move_record: Option<Edit>,
     notes_on_settings: Vec<String>,
@@ -79,6 +81,11 @@ impl Updater {
                 "`send_secrets` needs a token with the scope \"admin\"; or set the headers' values in the patch";
             return Err(ApiError::new(Code::NotAllowed, message));
         }
+        if edit.sends_secrets {
+            caller.secrets.require().await?;
+        }
+        let may_move_url_secrets = edit.url_move.is_none() || caller.secrets.is_granted().await;
+
         for url in &edit.new_urls {
             if let Some(host) = api.foresight.blocked_host_of(url).await {
                 let message = format!("the nodes block {host}; an operator can allow it in fire.allow_targets");
@@ -127,6 +134,7 @@ impl Updater {
             json: serde_json::to_string(update).expect("plain structs always encode"),
             edit,
             includes_owned: filter.owner.is_some(),
+            may_move_url_secrets,
             move_record,
             notes_on_settings,
             retry_advice,
@@ -182,6 +190,7 @@ impl Updater {
         let new = self
             .edit
             .apply(old, now_ms)
+            .and_then(|new| self.check_url_secrets(old).map(|()| new))
             .inspect_err(|invalid| self.remark(view, &format!("Refused: {invalid}.")))?;
         if self.edit.patch.is_some() {
             if new.is_same(old) {
@@ -201,6 +210,17 @@ impl Updater {
             Condition::Revision(state.revision),
             Arming::keeping_run(revives),
         )))
+    }
+
+    /// Refuses to move a URL with a secret to another host for a caller who may not read that secret.
+    fn check_url_secrets(&self, task: &Definition) -> Result<(), Invalid> {
+        let url_move = self.edit.url_move.as_ref();
+        if !self.may_move_url_secrets && url_move.is_some_and(|url_move| url_move.exposes_url_secret(task)) {
+            return Err(malformed(
+                "a secret in the URL would go to another host, which needs a token, or the node's own account",
+            ));
+        }
+        Ok(())
     }
 
     fn remark_on_move(&self, view: &TaskView) {

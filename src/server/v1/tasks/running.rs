@@ -28,9 +28,7 @@ fn show_job(fire_id: String, live: &LiveFire, job: &LongJob, visibility: UrlVisi
     shown.deadline = Timestamp::from_millis(job.deadline_ms());
     shown.progress = job.progress.map(|millionths| f64::from(millionths) / 1e6);
 
-    // A job's message may contain secrets, just as a URL may, so the same permission covers both.
-    let may_see_secrets = visibility == UrlVisibility::Whole;
-    if may_see_secrets && !job.message.is_empty() {
+    if visibility.shows_text() && !job.message.is_empty() {
         shown.message = Some(job.message.clone());
     }
     shown
