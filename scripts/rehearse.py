@@ -44,7 +44,7 @@ with tempfile.TemporaryDirectory() as scratch, ThreadPoolExecutor() as pool:
         before = tasks(old.apis[0])
         load = old.spawn([old.program, *"bench --no-probes -n 5000 --rate 500 --pending --api".split(), ",".join(old.apis[:2])])
         time.sleep(1)
-        saving = pool.submit(backup, "create", f"{location}/old", "--api", old.apis[0])
+        saving = pool.submit(backup, "create", f"{location}/old", "--key-file", "none", "--api", old.apis[0])
         time.sleep(0.3)
         assert not saving.done(), "the backup has ended before the fault: raise PENDING"
         old.nodes[2].kill()
@@ -56,7 +56,7 @@ with tempfile.TemporaryDirectory() as scratch, ThreadPoolExecutor() as pool:
         new.start(5)
         new.settle()
         new.nodes[0].kill()
-        digests.add(backup("create", f"{location}/new", "--api", new.apis[1]))
+        digests.add(backup("create", f"{location}/new", "--key-file", "none", "--api", new.apis[1]))
         restored = tasks(new.apis[1])
     print(f"{len(before)} tasks before the backup, {len(restored)} restored, {len(after)} after the load")
     assert before < restored <= after, "tasks are missing or differ"

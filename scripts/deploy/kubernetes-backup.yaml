@@ -1,4 +1,6 @@
-# A daily backup of the cluster of kubernetes.yaml to S3. It needs a token with the scope admin, and the certificate of the authority:
+# A daily backup of the cluster of kubernetes.yaml to S3. It needs a token with the scope admin, the certificate of the authority,
+# and a key from 'xcron key generate'. Keep a copy of the key outside Kubernetes: a restore needs it.
+#   kubectl create secret generic xcron-backup-key --from-file=backup.key
 #   kubectl create configmap xcron-ca --from-file=ca.pem
 #   kubectl create secret generic xcron-backup --from-literal=XCRON_TOKEN=... --from-literal=BACKUP_LOCATION=s3://BUCKET/PATH \
 #     --from-literal=AWS_ACCESS_KEY_ID=... --from-literal=AWS_SECRET_ACCESS_KEY=... --from-literal=AWS_REGION=...
@@ -25,11 +27,12 @@ spec:
           enableServiceLinks: false
           securityContext:
             runAsNonRoot: true
+            fsGroup: 65532
             seccompProfile: {type: RuntimeDefault}
           containers:
             - name: backup
               image: xcron:0.7.0
-              args: [backup, create, "$(BACKUP_LOCATION)", --keep, "7"]
+              args: [backup, create, "$(BACKUP_LOCATION)", --keep, "7", --key-file, /etc/xcron/backup.key]
               envFrom:
                 - secretRef: {name: xcron-backup}
               env:
@@ -43,7 +46,11 @@ spec:
                 readOnlyRootFilesystem: true
                 capabilities: {drop: [ALL]}
               volumeMounts:
-                - {name: ca, mountPath: /etc/xcron, readOnly: true}
+                - {name: keys, mountPath: /etc/xcron, readOnly: true}
           volumes:
-            - name: ca
-              configMap: {name: xcron-ca}
+            - name: keys
+              projected:
+                defaultMode: 0440
+                sources:
+                  - configMap: {name: xcron-ca}
+                  - secret: {name: xcron-backup-key}

@@ -108,7 +108,9 @@ pub async fn run(
 ) -> anyhow::Result<std::convert::Infallible> {
     let keys = key_file.read()?;
     let is_reloadable = key_file.is_reloadable();
-    probe::warn_of_temporary_credentials(location);
+    if probe::has_temporary_credentials(location) {
+        notify(&format!("warning: {}", probe::TEMPORARY_CREDENTIALS));
+    }
 
     let root = Location::create(location).await?;
     let mut follower = Follower::new(client, root, keep, keys, forces_new_snapshot);

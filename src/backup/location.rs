@@ -82,6 +82,10 @@ pub(crate) struct LogFile {
     pub(crate) checksum: ChainLink,
 }
 
+pub fn is_in_s3(location: &str) -> bool {
+    location.starts_with("s3://")
+}
+
 impl Location {
     pub async fn open(text: &str) -> anyhow::Result<Self> {
         match text.split_once("://") {

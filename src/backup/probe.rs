@@ -8,7 +8,7 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 use bytes::Bytes;
 
-use crate::location::{Location, log_name};
+use crate::location::{Location, is_in_s3, log_name};
 use crate::output::notify;
 use crate::s3::Variables;
 use crate::series;
@@ -80,8 +80,9 @@ pub fn probe_as_service(
 /// Tests a backup location by trying each operation that `xcron backup follow` needs: writing a snapshot part and a log
 /// file, reading, listing and deleting.
 pub async fn probe(text: &str) -> anyhow::Result<()> {
+    // `xcron setup` saves the credentials, and nothing would renew them.
+    ensure!(!has_temporary_credentials(text), TEMPORARY_CREDENTIALS);
     let root = Location::create(text).await?;
-    warn_of_temporary_credentials(text);
 
     let name = format!("xcron-probe-{:016x}", SystemEntropy::default().next_u64());
     let scratch = root.child(&name)?;
@@ -107,13 +108,9 @@ async fn write_and_read(root: &Location, scratch: &Location, name: &str) -> anyh
     Ok(())
 }
 
-pub(crate) fn warn_of_temporary_credentials(location: &str) {
-    if location.starts_with("s3:")
-        && Variables::new(std::env::vars_os()).is_ok_and(|variables| variables.are_temporary())
-    {
-        notify(
-            "warning: AWS_SESSION_TOKEN is set, so the credentials are temporary, and the backup stops when they expire. \
-             Use a role of the machine or pod, or a permanent access key",
-        );
-    }
+pub(crate) const TEMPORARY_CREDENTIALS: &str = "AWS_SESSION_TOKEN is set, so the credentials are temporary, and the backup stops when \
+    they expire. Use a role of the machine or pod, or a permanent access key";
+
+pub(crate) fn has_temporary_credentials(location: &str) -> bool {
+    is_in_s3(location) && Variables::new(std::env::vars_os()).is_ok_and(|variables| variables.are_temporary())
 }

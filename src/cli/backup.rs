@@ -1,6 +1,6 @@
 //! `xcron backup`: saves a running cluster, checks a backup, and makes a new cluster of one.
 
-mod key_file;
+pub(super) mod key_file;
 mod restore;
 mod source;
 
@@ -16,24 +16,25 @@ use clap::Subcommand;
 use indicatif::ProgressBar;
 use serde_json::{Value, json};
 
-use crate::backup::key_file::KeyFile;
+use crate::backup::key_file::KeyChoice;
 use crate::exit::{CliError, Exit};
 use crate::online::{Api, Online};
 use crate::output::Format;
 use crate::{complain, process};
-use xcron_backup::key::{BackupKey, PUBLIC_KEY_WARNING, pem_refusal};
-use xcron_backup::location::Location;
+use xcron_backup::key::{BackupKey, KeySource, PUBLIC_KEY_WARNING, pem_refusal};
+use xcron_backup::location::{Location, is_in_s3};
 use xcron_backup::output::{BackupOutput, ProgressMeter};
 use xcron_backup::{create, follow, manifest, probe, rotation, series, verify};
 use xcron_runtime::clock::{Clock, SystemClock};
 
 const EXAMPLES: &str = "\
 Examples:
-  xcron backup follow s3://bucket/xcron             continuously, until it is stopped
-  xcron backup restore s3://bucket/xcron --until 2026-12-24T07:59:00Z --data /var/lib/xcron
-  xcron backup restore s3://bucket/xcron --rehearsal --data /var/tmp/rehearsal
+  xcron backup follow s3://bucket/xcron --key-file backup.key     continuously, until it is stopped
+  xcron backup restore s3://bucket/xcron --key-file backup.key --until 2026-12-24T07:59:00Z --data /var/lib/xcron
+  xcron backup restore s3://bucket/xcron --key-file backup.key --rehearsal --data /var/tmp/rehearsal
   xcron backup create /backups/monday
-  xcron backup create s3://bucket/xcron/monday      with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT
+  xcron backup create s3://bucket/xcron/monday --key-file backup.key
+                                                    with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION, AWS_ENDPOINT
   xcron backup create /backups --keep 7             into /backups/<time>; removes older backups there
   xcron backup verify /backups/monday
   xcron backup restore /backups/monday --data /var/lib/xcron --groups 128
@@ -59,7 +60,7 @@ enum Command {
         #[arg(long, value_name = "N", value_parser = parse_keep)]
         keep: Option<NonZeroUsize>,
         #[command(flatten)]
-        keys: KeyFile,
+        keys: KeyChoice,
         #[command(flatten)]
         online: Online,
     },
@@ -77,7 +78,7 @@ enum Command {
         #[arg(long, conflicts_with = "location")]
         stop: bool,
         #[command(flatten)]
-        keys: KeyFile,
+        keys: KeyChoice,
         #[command(flatten)]
         online: Online,
     },
@@ -119,7 +120,10 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
                 keep,
                 keys,
                 online,
-            } => save(&whole_cluster(&online)?, &location, keep, &keys, format).await,
+            } => {
+                let keys = keys.source_for(&location)?;
+                save(&whole_cluster(&online)?, &location, keep, keys, format).await
+            }
             Command::Follow {
                 location: Some(location),
                 keep,
@@ -128,8 +132,9 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
                 online,
                 ..
             } => {
+                let keys = keys.source_for(&location)?;
                 let client = whole_cluster(&online)?.with_failover().await?;
-                match follow::run(client, &location, keep, keys.source(), new_base).await? {}
+                match follow::run(client, &location, keep, keys, new_base).await? {}
             }
             Command::Probe { location } => probe::probe(&location).await,
             Command::Follow { online, .. } => {
@@ -179,11 +184,15 @@ fn whole_cluster(online: &Online) -> anyhow::Result<Api> {
     Ok(api)
 }
 
-/// Refuses a public key, unless a backup in `location` uses it already: an upgrade must not stop a daily backup.
+/// Refuses a public key, unless `location` is a directory with a backup that uses it: an upgrade must not stop that.
 async fn check_key(location: &str, key: Option<&BackupKey>) -> anyhow::Result<()> {
     let Some(key) = key.filter(|key| key.is_public) else {
         return Ok(());
     };
+    if is_in_s3(location) {
+        return Err(pem_refusal());
+    }
+
     for (_, path) in rotation::list(location).await? {
         let file = Location::open(&path).await?.read(manifest::MANIFEST).await?;
         if file
@@ -202,11 +211,11 @@ async fn save(
     api: &Api,
     location: &str,
     keep: Option<NonZeroUsize>,
-    keys: &KeyFile,
+    keys: KeySource<'_>,
     format: Format,
 ) -> anyhow::Result<()> {
     let now_ms = SystemClock::default().wall_ms();
-    let key = keys.source().read()?.into_iter().next();
+    let key = keys.read()?.into_iter().next();
     let mut written = match keep {
         Some(_) => Location::prepare(location).await?.child(&rotation::name_at(now_ms))?,
         None => Location::create(location).await?,

@@ -16,9 +16,11 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use anyhow::Context;
 use serde_json::json;
 
-use crate::exit::usage;
+use crate::backup::key_file::{KEY_FILE_VARIABLE, NONE, chosen_key_file};
+use crate::exit::{CliError, Exit, usage};
 use crate::installed::SETTINGS;
 use crate::setup::alerting::Alerting;
 use crate::setup::files::{NewFiles, Readers};
@@ -27,12 +29,12 @@ use crate::setup::node::{Machine, NewNode, Services, renew};
 use crate::{complain, print};
 use xcron_backup::probe;
 use xcron_runtime::entropy::SystemEntropy;
-use xcron_runtime::secret::ClusterSecret;
+use xcron_runtime::secret::{ClusterSecret, PEM_REFUSAL, has_public_key, key_lines, read_key_file};
 
 const EXAMPLES: &str = "\
 Examples:
-  xcron setup 10.0.0.1 10.0.0.2 10.0.0.3 --allow-targets 10.0.5.0/24 --backup s3://bucket/xcron
-  xcron setup 10.0.0.1 10.0.0.2 10.0.0.3 --chat slack --chat-url-env SLACK_URL --watchdog-url-env PING_URL
+  xcron setup 10.0.0.1 10.0.0.2 10.0.0.3 --allow-targets 10.0.5.0/24 --backup s3://bucket/xcron --backup-key-file backup.key
+  xcron setup 10.0.0.1 10.0.0.2 10.0.0.3 --backup /mnt/backup --chat slack --chat-url-env SLACK_URL --watchdog-url-env PING_URL
   ssh 10.0.0.1 cat /etc/xcron/join.json | xcron join -      on each other machine
   ssh 10.0.0.2 xcron setup --print-join-file | xcron join - --host 10.0.0.4 --replace 10.0.0.1
   xcron join join.json --hosts 10.1.0.1,10.1.0.2,10.1.0.3   on each new machine, before a restore
@@ -50,9 +52,12 @@ pub(super) struct SetupArgs {
     #[arg(
         long,
         value_name = "LOCATION",
-        help = "Back up continuously, encrypted, to a directory or s3://BUCKET/PATH; the AWS_ variables are saved"
+        help = "Required: back up continuously to a directory or s3://BUCKET/PATH, or 'none'; the AWS_ variables are saved"
     )]
     backup: Option<String>,
+    /// The backup's key from 'xcron key generate', of which you keep a copy; or 'none'. Required for S3 [default: a new key]
+    #[arg(long, value_name = "FILE", requires = "backup")]
+    backup_key_file: Option<PathBuf>,
     /// Port of the API; the nodes talk to each other on this port plus 100
     #[arg(long, default_value_t = 8000, value_parser = clap::value_parser!(u16).range(1..=i64::from(u16::MAX - PEER_PORT_OFFSET)))]
     port: u16,
@@ -111,8 +116,12 @@ pub(super) fn setup(args: &SetupArgs) -> anyhow::Result<ExitCode> {
 /// Creates a cluster whose first node runs on this machine. Also writes the join file, which has the keys and settings
 /// that `xcron join` needs on the other machines.
 async fn install_first_node(args: &SetupArgs) -> anyhow::Result<()> {
-    let mut join_file = new_join_file(args)?;
     check_hosts(args)?;
+    let backup_location = backup_location(args)?;
+    let mut join_file = new_join_file(args)?;
+    if let Some(location) = backup_location {
+        set_backup_key(args.backup_key_file.as_deref(), location, &mut join_file)?;
+    }
     let alerting = args.alerting.read()?;
     // The watchdog is an outside monitor that the nodes ping. Its URL is a setting, so it goes into the join file.
     alerting.add_watchdog(&mut join_file);
@@ -121,7 +130,7 @@ async fn install_first_node(args: &SetupArgs) -> anyhow::Result<()> {
     // If a step fails before `commit_and_start`, dropping `node` deletes the files that were written for it.
     let files = NewFiles::begin(&args.machine.directory, &args.machine.data)?;
     let mut node = NewNode::install(&args.machine, &join_file, &own_node, files)?;
-    if let Some(location) = &args.backup {
+    if let Some(location) = backup_location {
         prepare_backup(location, &node, &mut join_file).await?;
     }
     node.initialise_cluster(&mut join_file, &alerting).await?;
@@ -131,7 +140,7 @@ async fn install_first_node(args: &SetupArgs) -> anyhow::Result<()> {
     let join_text = join_file.to_json()?;
     let join_path = node.files.write("join.json", Readers::Operator, &join_text)?;
 
-    let services = if args.backup.is_some() {
+    let services = if join_file.has_backup() {
         Services::NodeAndBackup
     } else {
         Services::NodeOnly
@@ -139,6 +148,9 @@ async fn install_first_node(args: &SetupArgs) -> anyhow::Result<()> {
     node.commit_and_start(&join_file, services)?;
 
     let format = args.machine.format;
+    if backup_location.is_some() && args.backup_key_file.is_none() {
+        format.text("generated a key for the backup, which cannot be read without it; it is in the join file\n")?;
+    }
     format.text(&format!(
         "  next: copy {} to each other machine, and run 'xcron join FILE' there.\n        \
         It has all the cluster's keys. Keep a copy in a safe place elsewhere: a restore needs it.\n",
@@ -162,9 +174,6 @@ fn describe_node(machine: &Machine, url: &str) -> serde_json::Value {
 
 /// Warns of each feature that a production cluster usually needs, but that the user has not configured.
 fn warn_of_missing_features(args: &SetupArgs, alerting: &Alerting) {
-    if args.backup.is_none() {
-        complain("warning: this cluster has no backup: see doc/operate/backup.md");
-    }
     alerting.warn_of_gaps();
     if args.allow_targets.is_none() {
         complain(&format!(
@@ -177,7 +186,7 @@ fn warn_of_missing_features(args: &SetupArgs, alerting: &Alerting) {
 /// later, because only a running node can create them.
 fn new_join_file(args: &SetupArgs) -> anyhow::Result<JoinFile> {
     let authority_key = certificates::new_key()?;
-    let mut file = JoinFile {
+    Ok(JoinFile {
         hosts: args.hosts.clone(),
         port: args.port,
         // The zone (such as a rack) of this first node. Empty if the user gave none.
@@ -187,12 +196,49 @@ fn new_join_file(args: &SetupArgs) -> anyhow::Result<JoinFile> {
         authority: certificates::authority(&authority_key)?,
         authority_key,
         ..JoinFile::default()
-    };
+    })
+}
 
-    if args.backup.is_some() {
-        file.backup_key = Some(new_secret());
+/// Where the cluster is backed up. `None` if the operator has chosen to have no backup.
+fn backup_location(args: &SetupArgs) -> anyhow::Result<Option<&str>> {
+    match args.backup.as_deref() {
+        None | Some("") => {
+            let advice =
+                format!("pass --backup with a directory or s3://BUCKET/PATH, or '--backup {NONE}' to do without");
+            let error = CliError::new(
+                Exit::Usage,
+                "a cluster needs a place for its backup; nothing was changed",
+            );
+            Err(error.next(advice).into())
+        }
+        Some(NONE) if args.backup_key_file.is_some() => Err(usage("--backup-key-file needs a backup location")),
+        Some(NONE) => Ok(None),
+        Some(location) => Ok(Some(location)),
     }
-    Ok(file)
+}
+
+/// Puts the backup's key into the join file. Only a backup to a directory gets a new key if the operator names none.
+fn set_backup_key(given: Option<&Path>, location: &str, join_file: &mut JoinFile) -> anyhow::Result<()> {
+    match chosen_key_file(given, location, "--backup-key-file")? {
+        Some(path) => join_file.backup_key = Some(read_backup_key(path)?),
+        None if given.is_none() => join_file.backup_key = Some(new_secret()),
+        None => drop(join_file.backup.insert(KEY_FILE_VARIABLE.to_owned(), NONE.to_owned())),
+    }
+    Ok(())
+}
+
+/// Reads a key file, and refuses one that the backup service would refuse.
+fn read_backup_key(path: &Path) -> anyhow::Result<String> {
+    let name = path.display();
+    let (text, _) = read_key_file(path).with_context(|| format!("cannot read {name}"))?;
+    // The backup service ignores a byte order mark too.
+    let text = text.trim_start_matches('\u{feff}');
+
+    if has_public_key(text) {
+        return Err(usage(format!("{name}: {PEM_REFUSAL}")));
+    }
+    key_lines(text).map_err(|error| usage(format!("{name}: {error}")))?;
+    Ok(text.to_owned())
 }
 
 fn new_secret() -> String {

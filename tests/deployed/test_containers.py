@@ -80,7 +80,9 @@ def test_the_chart_from_its_installation_to_a_restore(bucket, pods):
         return pods["xcron-0"].run(line)
 
     sh("kubectl create secret generic s3 " + shlex.join(f"--from-literal={name}={value}" for name, value in S3.items()))
-    chart = f"xcron {DEPLOY}/chart --wait --set 'allowTargets={{{HOST}}},backup.location={bucket},backup.credentials=s3'"
+    sh(f"{XCRON} key generate >backup.key; kubectl create secret generic xcron-backup-key --from-file=backup.key")
+    backup = f"backup.location={bucket},backup.credentials=s3,backup.keySecret=xcron-backup-key"
+    chart = f"xcron {DEPLOY}/chart --wait --set 'allowTargets={{{HOST}}},{backup}'"
     sh(f"helm install {chart} --set replicas=4")
     keys, tls = secret("xcron"), secret("xcron-tls")
     eventually(lambda: run("xcron check"))
@@ -111,7 +113,7 @@ def test_the_chart_from_its_installation_to_a_restore(bucket, pods):
 def test_an_upgrade_finishes_a_failed_installation_but_makes_no_second_cluster(pods: Pods) -> None:
     sh("kubectl create priorityclass timers --value 1000")
     upgrade = f"""helm upgrade --install xcron {DEPLOY}/chart --set-string env.XCRON_GROUPS=4 \
-        --set zoneLabel=topology.kubernetes.io/zone,priorityClassName=timers,podAnnotations.team=shop"""
+        --set backup.location=none,zoneLabel=topology.kubernetes.io/zone,priorityClassName=timers,podAnnotations.team=shop"""
     for _ in range(2):
         sh(f"! {upgrade} --set image={MISSING_IMAGE} --wait --timeout 10s")
     sh(f"{upgrade} --wait --wait-for-jobs")
@@ -129,9 +131,14 @@ def test_an_upgrade_finishes_a_failed_installation_but_makes_no_second_cluster(p
 
 @pytest.mark.parametrize("values", ["restore.history=a", "restore.rehearsal=true", "restore.until=x", "found=false,restore.location=s3://a"])
 def test_a_restore_value_without_effect_is_refused(values: str) -> None:
-    assert "restore" in sh(f"! helm template xcron {DEPLOY}/chart --set {values} 2>&1")
+    assert "restore" in sh(f"! helm template xcron {DEPLOY}/chart --set backup.location=none,{values} 2>&1")
+
+
+@pytest.mark.parametrize("values, missing", [("replicas=3", "backup.location"), ("backup.location=s3://a", "backup.keySecret")])
+def test_the_chart_needs_a_choice_of_backup_and_of_its_key(values: str, missing: str) -> None:
+    assert missing in sh(f"! helm template xcron {DEPLOY}/chart --set {values} 2>&1")
 
 
 def test_a_chart_that_cannot_see_the_secrets_makes_none():
-    rendered = sh(f"helm template xcron {DEPLOY}/chart --set monitoring.enabled=true --set-file monitoring.rules={DEPLOY}/alerts.yml")
+    rendered = sh(f"helm template xcron {DEPLOY}/chart --set backup.location=none,monitoring.enabled=true --set-file monitoring.rules={DEPLOY}/alerts.yml")
     assert "XcronBackupLags" in rendered and "kind: Secret" not in rendered

@@ -76,7 +76,8 @@ def test_a_single_node_and_its_daily_backup_work_as_shipped(boot):
 def test_three_commands_and_the_loss_of_all_machines(bucket, boot):
     first, *others = boot(3)
     began = time.monotonic()
-    first.run(f"xcron setup node1 node2 node3 --allow-targets {HOST} --backup {bucket}")
+    first.run("xcron key generate >/root/backup.key")
+    first.run(f"xcron setup node1 node2 node3 --allow-targets {HOST} --backup {bucket} --backup-key-file /root/backup.key")
     kept = first.run("cat /etc/xcron/join.json")
     for machine in others:
         machine.run("xcron join -", input=kept)
@@ -99,7 +100,7 @@ def test_three_commands_and_the_loss_of_all_machines(bucket, boot):
 
 def test_a_failed_join_is_repeated_and_a_dead_machine_is_replaced(boot: Callable[[int], list[Machine]]) -> None:
     first, second, third, fourth = boot(4)
-    first.run("xcron setup node1 node2 node3")
+    first.run("xcron setup node1 node2 node3 --backup none")
     kept = first.run("cat /etc/xcron/join.json")
     rule = f"nsenter --net={second.namespace} ip rule"
     sh(f"{rule} add ipproto udp blackhole")

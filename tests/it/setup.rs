@@ -53,7 +53,7 @@ fn host(number: u8) -> String {
 #[tokio::test(flavor = "multi_thread")]
 async fn two_machines_become_a_cluster_with_tls_and_tokens() {
     let [first, second] = [(); 2].map(|()| Machine(Place::new()));
-    first.install(&format!("setup {0} {1} --host {0}", host(1), host(2)), 0);
+    first.install(&format!("setup --backup none {0} {1} --host {0}", host(1), host(2)), 0);
     second.install(&format!("join {} --host {}", first.file("join.json"), host(2)), 0);
     let certificate = fs::read(second.file("node.pem")).expect("there");
     second.install("setup --renew", 0);
@@ -93,7 +93,11 @@ fn nothing_is_overwritten_and_a_failure_leaves_nothing_behind() {
         let machine = Machine(Place::new());
         fs::create_dir(machine.file("")).expect("writable");
         fs::write(machine.file(name), "mine").expect("writable");
-        assert!(machine.install(&format!("setup {}", host(3)), 4).contains(name));
+        assert!(
+            machine
+                .install(&format!("setup --backup none {}", host(3)), 4)
+                .contains(name)
+        );
         assert_eq!(fs::read_to_string(machine.file(name)).expect("there"), "mine");
         assert_eq!(
             [machine.0.path("etc"), machine.0.data()].map(|path| fs::read_dir(path).expect("there").count()),
@@ -106,7 +110,7 @@ fn nothing_is_overwritten_and_a_failure_leaves_nothing_behind() {
 fn setup_and_join_say_whether_their_build_is_unoptimised() {
     let [first, second] = [(); 2].map(|()| Machine(Place::new()));
 
-    let setup = first.install(&format!("setup {}", host(20)), 0);
+    let setup = first.install(&format!("setup --backup none {}", host(20)), 0);
     let join = second.install(&format!("join {} --host {}", first.file("join.json"), host(21)), 0);
 
     for said in [setup, join] {
@@ -117,7 +121,7 @@ fn setup_and_join_say_whether_their_build_is_unoptimised() {
 #[tokio::test(flavor = "multi_thread")]
 async fn join_warns_of_a_missing_zone_and_of_one_that_differs_only_in_case() {
     let first = Machine(Place::new());
-    first.install(&format!("setup {} --zone east", host(4)), 0);
+    first.install(&format!("setup --backup none {} --zone east", host(4)), 0);
     let join = |flag: &str| {
         Machine(Place::new()).install(&format!("join {} --host {}{flag}", first.file("join.json"), host(5)), 0)
     };
@@ -139,7 +143,7 @@ async fn join_warns_of_a_missing_zone_and_of_one_that_differs_only_in_case() {
 #[test]
 fn a_damaged_join_file_is_named_as_such() {
     let first = Machine(Place::new());
-    first.install(&format!("setup {}", host(8)), 0);
+    first.install(&format!("setup --backup none {}", host(8)), 0);
     let path = first.file("join.json");
     let whole = fs::read_to_string(&path).expect("there");
     for (damaged, code) in [
@@ -157,8 +161,55 @@ fn a_damaged_join_file_is_named_as_such() {
 
 #[test]
 fn setup_says_that_it_changes_the_current_profile() {
-    let said = Machine(Place::new()).install(&format!("setup {}", host(22)), 0);
+    let said = Machine(Place::new()).install(&format!("setup --backup none {}", host(22)), 0);
 
     let notice = format!("your commands now go to https://{}:8000", host(22));
     assert!(said.contains(&notice), "{said}");
+}
+
+#[test]
+fn setup_needs_a_choice_of_backup_and_of_its_key() {
+    for (flags, advice) in [
+        ("", "--backup none"),
+        (" --backup s3://bucket/xcron", "--backup-key-file"),
+    ] {
+        let machine = Machine(Place::new());
+
+        let said = machine.install(&format!("setup {}{flags}", host(23)), 2);
+
+        assert!(said.contains(advice), "{said}");
+        assert!(!machine.0.path("etc").exists());
+    }
+}
+
+#[test]
+fn every_machine_gets_the_operators_backup_key() {
+    let [first, second] = [(); 2].map(|()| Machine(Place::new()));
+    let (backup, key_file) = (first.0.path("backup"), first.0.path("my.key"));
+    let key = xcron("key generate", &[]).1;
+    fs::write(&key_file, &key).expect("writable");
+
+    let flags = format!("--backup {} --backup-key-file {}", backup.display(), key_file.display());
+    first.install(&format!("setup {} {flags}", host(24)), 0);
+    second.install(&format!("join {} --host {}", first.file("join.json"), host(25)), 0);
+
+    for machine in [first, second] {
+        assert_eq!(fs::read_to_string(machine.file("backup.key")).expect("there"), key);
+    }
+}
+
+#[test]
+fn every_machine_learns_that_the_backup_has_no_key() {
+    let [first, second] = [(); 2].map(|()| Machine(Place::new()));
+    let flags = format!("--backup {} --backup-key-file none", first.0.path("backup").display());
+
+    first.install(&format!("setup {} {flags}", host(26)), 0);
+    second.install(&format!("join {} --host {}", first.file("join.json"), host(27)), 0);
+
+    for machine in [first, second] {
+        let variables = fs::read_to_string(machine.file("follow.env")).expect("there");
+        let is_choice = |line: &str| line.starts_with("XCRON_BACKUP_KEY_FILE=") && line.contains("none");
+        assert!(variables.lines().any(is_choice), "{variables}");
+        assert!(!machine.0.path("etc/backup.key").exists());
+    }
 }

@@ -30,8 +30,11 @@ podAnnotations: {}
 priorityClassName: ""
 
 backup:
-  # s3://BUCKET/PATH, for a continuous backup.
+  # Required: s3://BUCKET/PATH for a continuous backup, or none.
   location: ""
+  # Required with a location: the secret that has your key as backup.key, or none to upload the backup unencrypted.
+  # Keep a copy of the key outside Kubernetes. A restore uses it too.
+  keySecret: ""
   keep: 7
   # A secret with AWS_ variables, or a service account with a role. A restore uses them too.
   credentials: ""

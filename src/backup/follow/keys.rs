@@ -2,6 +2,7 @@
 
 use crate::follow::Follower;
 use crate::key::{BackupKey, KeySource, PUBLIC_KEY_WARNING, pem_refusal};
+use crate::location::is_in_s3;
 use crate::problems::Work;
 use crate::series::Histories;
 
@@ -54,7 +55,7 @@ impl Follower {
         }
     }
 
-    /// Refuses a guessable key, unless the backup uses it already: an upgrade must not stop a running backup.
+    /// Refuses a guessable key, unless a backup in a directory uses it already: an upgrade must not stop that backup.
     pub(super) fn check_key(&self, histories: &Histories) -> anyhow::Result<()> {
         let Some(key) = self.encryption_key().filter(|key| is_guessable(key)) else {
             return Ok(());
@@ -62,7 +63,11 @@ impl Follower {
 
         let mut all_series = histories.values().flatten();
         let is_in_use = all_series.any(|series| key_id(series.location.key.as_ref()) == Some(&key.id));
-        if is_in_use { Ok(()) } else { Err(pem_refusal()) }
+        if is_in_use && !is_in_s3(&self.root.text) {
+            Ok(())
+        } else {
+            Err(pem_refusal())
+        }
     }
 }
 

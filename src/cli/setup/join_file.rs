@@ -164,6 +164,10 @@ impl JoinFile {
         Ok(file)
     }
 
+    pub(super) fn has_backup(&self) -> bool {
+        self.backup_key.is_some() || self.backup.contains_key(LOCATION)
+    }
+
     pub(super) fn update_checksum(&mut self) {
         self.checksum = Some(self.checksum_of_keys());
     }

@@ -11,6 +11,7 @@ use std::process::{Child, Command, Stdio};
 use anyhow::{Context, ensure};
 use serde_json::json;
 
+use crate::backup::key_file::NONE;
 use crate::exit::usage;
 use crate::installed::{DIRECTORY, SETTINGS, variables};
 use crate::online::{Api, Online, operator_token};
@@ -232,7 +233,7 @@ impl NewNode {
         ))?;
 
         if !self.uses_systemd {
-            return print_start_commands(&directory, services, self.format);
+            return print_start_commands(&directory, join_file, services, self.format);
         }
 
         start_unit("xcron", self.format)?;
@@ -246,10 +247,12 @@ impl NewNode {
     /// Writes the key and the environment file of the backup service, `xcron backup follow`, if the cluster has a
     /// backup. `directory` is the node's settings directory.
     fn write_backup_files(&mut self, join_file: &JoinFile, directory: &str) -> anyhow::Result<()> {
-        let Some(key) = &join_file.backup_key else {
+        if !join_file.has_backup() {
             return Ok(());
-        };
-        self.files.write("backup.key", Readers::Node, key)?;
+        }
+        if let Some(key) = &join_file.backup_key {
+            self.files.write("backup.key", Readers::Node, key)?;
+        }
 
         let ca_file = format!("{directory}/ca.pem");
         let node_variables = [("XCRON_API", self.url.as_str()), ("XCRON_CA_FILE", ca_file.as_str())];
@@ -264,14 +267,23 @@ impl NewNode {
 }
 
 /// Prints the shell commands that start `services` without systemd. `directory` is the node's settings directory.
-fn print_start_commands(directory: &str, services: Services, format: Format) -> anyhow::Result<()> {
+fn print_start_commands(
+    directory: &str,
+    join_file: &JoinFile,
+    services: Services,
+    format: Format,
+) -> anyhow::Result<()> {
     format.text(&format!(
         "start the node: xcron serve --config {directory}/{SETTINGS}\n"
     ))?;
     if services == Services::NodeAndBackup {
+        let key_file = match join_file.backup_key {
+            Some(_) => format!("{directory}/backup.key"),
+            None => NONE.to_owned(),
+        };
         // `${LOCATION}` prints as `$BACKUP_LOCATION`, a shell variable that `follow.env` sets.
         format.text(&format!(
-            "and its backup: (set -a; . {directory}/follow.env; xcron backup follow \"${LOCATION}\" --key-file {directory}/backup.key)\n"
+            "and its backup: (set -a; . {directory}/follow.env; xcron backup follow \"${LOCATION}\" --key-file {key_file})\n"
         ))?;
     }
     Ok(())
@@ -346,8 +358,7 @@ async fn bootstrap(api: &Api, join_file: &mut JoinFile, alerting: &Alerting) -> 
 
     retry_while_unavailable(async || alerting.set_up_chat_alerts(api).await).await?;
 
-    let has_backup_service = join_file.backup_key.is_some();
-    if has_backup_service {
+    if join_file.has_backup() {
         let backup_environment = &mut join_file.backup;
         add_backup_token(api, backup_environment).await?;
         announce_continuous_backup(api).await?;

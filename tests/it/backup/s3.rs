@@ -201,11 +201,12 @@ impl Stage {
         }
     }
 
-    /// `xcron backup`, with only the variables of the store and the node.
+    /// `xcron backup`, without encryption, and with only the variables of the store and the node.
     fn command(&self, line: &str) -> std::process::Command {
         let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_xcron"));
         command.arg("backup").args(line.split(' ')).env_clear();
         command.env("XCRON_API", format!("http://{}", self.node.address()));
+        command.env("XCRON_BACKUP_KEY_FILE", "none");
         command.envs([("AWS_ACCESS_KEY_ID", "madeup"), ("AWS_SECRET_ACCESS_KEY", "madeup")]);
         command.envs([("AWS_ENDPOINT", self.endpoint.as_str()), ("AWS_ALLOW_HTTP", "true")]);
         command
@@ -237,6 +238,24 @@ impl Stage {
         let objects = &self.bucket.lock().objects;
         !objects.is_empty() && objects.keys().all(|key| key.starts_with(prefix))
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn nothing_is_uploaded_without_a_choice_of_key() {
+    let stage = Stage::start().await;
+
+    for line in ["create s3://b/x", "create s3://b/x --keep 7", "follow s3://b/x"] {
+        let mut command = stage.command(line);
+        command.env_remove("XCRON_BACKUP_KEY_FILE");
+        let output = tokio::task::block_in_place(|| command.output()).expect("the program is built");
+
+        let said = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            output.status.code() == Some(2) && said.contains("needs a key"),
+            "{said}"
+        );
+    }
+    assert_eq!(stage.bucket.lock().calls, 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -343,9 +362,10 @@ async fn a_single_backup_is_read_without_the_permission_to_list() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_probe_warns_of_temporary_credentials_and_leaves_nothing() {
+async fn the_probe_refuses_temporary_credentials_and_leaves_nothing() {
     let stage = Stage::start().await;
-    stage.ends("probe s3://b/x", &[("AWS_SESSION_TOKEN", "madeup")], 0, "temporary");
+    stage.ends("probe s3://b/x", &[("AWS_SESSION_TOKEN", "madeup")], 1, "temporary");
+    stage.ends("probe s3://b/x", &[], 0, "");
     assert!(stage.bucket.lock().objects.is_empty());
 }
 

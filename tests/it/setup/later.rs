@@ -48,7 +48,10 @@ fn machines<const COUNT: usize>() -> [Machine; COUNT] {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_later_machine_gets_the_current_settings_and_becomes_a_report_origin() {
     let ([first, later, spare], sink) = (machines(), Sink::start().await);
-    first.install(&format!("setup {} --allow-targets 127.0.8.0/24", host(10)), 0);
+    first.install(
+        &format!("setup --backup none {} --allow-targets 127.0.8.0/24", host(10)),
+        0,
+    );
     first.edit("node.toml", |text| {
         text.replace("127.0.8.0/24", "127.0.0.1") + "fire.timeout_ms = \"2s\"\n"
     });
@@ -96,7 +99,7 @@ async fn a_later_machine_gets_the_current_settings_and_becomes_a_report_origin()
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_current_join_file_works_after_the_keys_have_changed() {
     let [first, later] = machines();
-    first.install(&format!("setup {}", host(13)), 0);
+    first.install(&format!("setup --backup none {}", host(13)), 0);
     for name in ["secret", "header-keys", "backup.key"] {
         fs::write(first.file(name), first.run("key generate").1).expect("writable");
     }
@@ -131,7 +134,7 @@ async fn only_a_current_join_file_works_after_the_keys_have_changed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn join_can_be_repeated_until_the_node_is_in_a_cluster() {
     let [lost, new] = machines();
-    lost.install(&format!("setup {}", host(15)), 0);
+    lost.install(&format!("setup --backup none {}", host(15)), 0);
     let join = |number| format!("join {} --host {}", lost.file("join.json"), host(number));
     let said = new.install(&join(16), 0);
     assert!(

@@ -30,6 +30,9 @@ volumes:
       sources:
         - secret: {name: {{ .Release.Name }}}
         - secret: {name: {{ .Release.Name }}-tls}
+        {{- if not (has .Values.backup.keySecret (list "" "none" .Release.Name)) }}
+        - secret: {name: {{ quote .Values.backup.keySecret }}, items: [{key: backup.key, path: backup.key}]}
+        {{- end }}
 {{- end }}
 
 {{/* What all containers share. It ends inside `env`. */}}

@@ -22,7 +22,12 @@ stringData: {{ toJson .data }}
     {{- if or .Values.restore.location (lookup "v1" "PersistentVolumeClaim" $namespace (printf "data-%s-0" $name)) }}
       {{- fail (printf "existing data needs its old keys: create the secret %s from your copy (doc/operate/kubernetes.md)" $name) }}
     {{- end }}
-    {{- include "xcron.secret" (dict "name" $name "data" (dict "secret" (randAlphaNum 48) "backup.key" (randAlphaNum 48))) }}
+    {{- include "xcron.secret" (dict "name" $name "data" (dict "secret" (randAlphaNum 48))) }}
+  {{- end }}
+  {{- with .Values.backup.keySecret }}
+    {{- if and (ne . "none") (not (dig "data" "backup.key" "" (lookup "v1" "Secret" $namespace .))) }}
+      {{- fail (printf "backup.keySecret: there is no secret %s with backup.key (doc/operate/kubernetes.md)" .) }}
+    {{- end }}
   {{- end }}
   {{- if not (lookup "v1" "Secret" $namespace (print $name "-tls")) }}
     {{- $ca := "" }}
