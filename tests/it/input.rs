@@ -210,16 +210,50 @@ async fn an_edited_crontab_updates_its_task() {
         ("A=1\n0 4 * * * bill\n", "create"),
         ("B=2\n0 5 * * * bill\n", "update"),
         ("B=2\n0 5 * * * bill\n", "keep"),
+        ("B=3\n0 5 * * * bill\n", "update"),
     ] {
         fs::write(&file, text).expect("writable");
         ends(&import, 0, &format!(" {action} "));
     }
     let task: Value = serde_json::from_str(&ends(&format!("task list -o json {api}"), 0, "")).expect("one task");
     assert_eq!(task["schedule"]["cron"], "0 5 * * *");
-    assert_eq!(
-        task["callback"]["body"],
-        json!({"command": "bill", "environment": {"B": "2"}})
+    assert_eq!(task["callback"]["body"], json!({"command": "bill"}));
+    assert_eq!(task["callback"]["headers"], json!({"secret-environment": "***"}));
+    ends(&format!("export {api}"), 0, r#"{\"B\":\"3\"}"#);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crontabs_variables_stay_in_a_stored_body_until_they_change() {
+    let place = Place::new();
+    let (node, api) = start(&place).await;
+    let old_body = json!({"command": "bill", "environment": {"B": "2"}});
+    let stored = json!({
+        "name": "bill", "labels": {"crontab": "crontab"}, "schedule": {"cron": "0 4 * * *", "timezone": "UTC"},
+        "callback": {"url": URL, "body": old_body},
+    });
+    let mut client = node.client();
+    let created = client
+        .request(Method::PUT, "/v1/tasks/bill-0123abcd", stored.to_string())
+        .await;
+    assert!(created.expect("a response").status.is_success());
+
+    let file = place.path("crontab");
+    let import = format!(
+        "import --from crontab {} --to {URL} --timezone UTC --yes {api}",
+        file.display()
     );
+    for (text, action, body) in [
+        ("B=2\n0 4 * * * bill\n", "keep", &old_body),
+        ("B=2\n0 5 * * * bill\n", "update", &old_body),
+        ("B=3\n0 5 * * * bill\n", "update", &json!({"command": "bill"})),
+    ] {
+        fs::write(&file, text).expect("writable");
+        ends(&import, 0, &format!(" {action} "));
+
+        let task: Value = serde_json::from_str(&ends(&format!("task list -o json {api}"), 0, "")).expect("one task");
+        assert_eq!(&task["callback"]["body"], body);
+        assert_eq!(task["callback"]["headers"].is_object(), *body != old_body);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

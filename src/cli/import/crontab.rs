@@ -1,7 +1,7 @@
 //! Reads a crontab: schedule lines, comments and variables, with or without the column that names a user. No I/O.
 //!
-//! `CRON_TZ` is the zone of the lines below it. Other variables go with the command: into the body of the callbacks, or into
-//! the worker's file.
+//! `CRON_TZ` is the zone of the lines below it. Other variables go with the command: into a secret header of the callbacks,
+//! or into the worker's file.
 
 use std::collections::BTreeMap;
 
@@ -14,6 +14,7 @@ pub(super) mod exit_code;
 mod log_file;
 pub(super) mod name;
 mod script;
+pub(super) mod variables;
 pub(super) mod words;
 
 pub(super) use columns::Columns;
@@ -207,20 +208,25 @@ fn job(
     let mut body = Map::from_iter([("command".to_owned(), json!(command))]);
     body.extend(input.map(|input| ("stdin".to_owned(), json!(input))));
     body.extend(user.map(|user| ("user".to_owned(), json!(user))));
-    if !variables.is_empty() {
-        body.insert("environment".to_owned(), json!(variables));
-    }
     let body = Value::from(body);
 
+    // The ids of stored tasks were derived from a body that had the variables.
+    let mut identifying = body.clone();
+    if !variables.is_empty() {
+        identifying["environment"] = json!(variables);
+    }
     let identity = LineIdentity {
         before_zone: format!("{schedule} "),
-        after_zone: format!(" {body}"),
+        after_zone: format!(" {identifying}"),
         has_cron_tz: own_zone.is_some(),
     };
     let name = name::of(&command);
     let id = format!("{}-{}", name::id_prefix(&name), identity.digest(timezone));
 
-    let callback = setting.callback(&id, &body)?;
+    let mut callback = setting.callback(&id, &body)?;
+    if !variables.is_empty() {
+        callback["headers"] = json!({ variables::HEADER: variables::header_value(variables) });
+    }
     let schedule = json!({ "cron": schedule, "timezone": timezone });
     Ok(Job {
         file_position: place.to_owned(),
@@ -444,7 +450,7 @@ mod tests {
             json!({"cron": "30 1 * * *", "timezone": "Europe/Berlin"})
         );
         let callback = json!({"url": format!("http://h/run/{}", backup.id),
-            "body": {"command": "/opt/backup.sh --all", "environment": {"SHELL": "/bin/bash"}}});
+            "body": {"command": "/opt/backup.sh --all"}, "headers": {"secret-environment": r#"{"SHELL":"/bin/bash"}"#}});
         assert_eq!(backup.task["callback"], callback);
         assert_eq!(backup.dues_ms, Some(vec![1_772_325_000_000, 1_772_411_400_000]));
         assert_eq!(mail.task["schedule"]["timezone"], "Asia/Tokyo");

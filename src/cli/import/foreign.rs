@@ -246,7 +246,8 @@ impl Foreign {
             is_zone_given: self.timezone.is_some(),
             is_edited: self.edited,
         };
-        let updates = reconcile(found, existing, &import, to)?;
+        let mut updates = reconcile(found, existing, &import, to)?;
+        compare_variables(api, &mut updates).await?;
 
         let policies = Policies {
             overlap: self.overlap,
@@ -308,6 +309,18 @@ impl Foreign {
         api.refuse_curl()?;
         worker::url(self.to.as_deref(), api).map(Some)
     }
+}
+
+/// Asks the cluster which of the `updates` change a task's secret variables.
+async fn compare_variables(api: &Api, updates: &mut Updates) -> anyhow::Result<()> {
+    for (id, update) in updates.iter_mut().filter(|(_, update)| update.has_uncompared_variables) {
+        let dry_run = api.auxiliary_client().tasks().update(id, &update.patch).dry_run();
+        let explanation = dry_run
+            .await
+            .with_context(|| format!("cannot compare the variables of task {id}"))?;
+        update.compare_variables(&explanation.diff.unwrap_or_default());
+    }
+    Ok(())
 }
 
 /// Prints the notes, and what was not imported, to standard error.

@@ -50,6 +50,11 @@ impl Job {
         &self.task["callback"]["body"]
     }
 
+    /// The value of one of the callback's headers.
+    pub(super) fn header(&self, name: &str) -> Option<&str> {
+        self.task["callback"]["headers"][name].as_str()
+    }
+
     pub(super) fn zone(&self) -> &str {
         self.task["schedule"]["timezone"].as_str().unwrap_or("UTC")
     }

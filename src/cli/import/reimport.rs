@@ -5,16 +5,18 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use crate::import::crontab::variables;
 use crate::import::found::{Job, ParsedJobs, Setting};
 use crate::task::body::patch_between;
 use xcron_core::task::secret::masked;
 use xcron_types::json::{Patch, RawJson};
-use xcron_types::v1::{CallbackPatch, Schedule, TaskPatch, TaskSpec};
+use xcron_types::v1::{CallbackPatch, Schedule, TaskDiff, TaskPatch, TaskSpec};
 
 mod matching;
 
 /// The task label that records which crontab the task was imported from.
 const LABEL: &str = "crontab";
+const NEW_VARIABLES: &str = "its environment has changed";
 
 /// The command-line options that describe the imported crontab.
 pub(super) struct Reimport<'a> {
@@ -77,9 +79,22 @@ pub(super) struct Update {
     pub(super) patch: TaskPatch,
     /// Descriptions of the changes, for the import's preview.
     pub(super) changes: Vec<String>,
+    /// Whether the patch sets variables that the task may have already. They are secret, so only a node can compare them.
+    pub(super) has_uncompared_variables: bool,
 }
 
 impl Update {
+    /// Completes [`Self::changes`] from a dry run of the patch.
+    pub(super) fn compare_variables(&mut self, diff: &TaskDiff) {
+        if diff
+            .changes
+            .iter()
+            .any(|change| change.field.starts_with("callback.headers"))
+        {
+            self.changes.push(NEW_VARIABLES.to_owned());
+        }
+    }
+
     /// Whether anything has changed. If not, the patch is not sent.
     pub(super) fn is_needed(&self) -> bool {
         !self.changes.is_empty()
@@ -150,7 +165,7 @@ impl ImportedTask {
         let mut update = Update::default();
         self.plan_schedule_change(job, &mut update)?;
         self.describe_command_changes(job, &mut update.changes);
-        self.patch_callback_body(job, &mut update.patch)?;
+        self.plan_callback_change(job, &mut update)?;
         self.plan_missing_name_and_label(job, crontab_name, &mut update);
         Ok(update)
     }
@@ -169,7 +184,7 @@ impl ImportedTask {
         Ok(())
     }
 
-    /// Describes in `changes` how `job` differs from this task in its command, input, user and environment.
+    /// Describes in `changes` how `job` differs from this task in its command, input and user.
     fn describe_command_changes(&self, job: &Job, changes: &mut Vec<String>) {
         // Compare the command separately, because `xcron worker` keeps it in its own file, and not in the callback's
         // body.
@@ -177,24 +192,51 @@ impl ImportedTask {
             changes.push(format!("the command was {:?}", self.command));
         }
 
-        for field in ["stdin", "user", "environment"] {
+        for field in ["stdin", "user"] {
             if self.body[field] != job.callback_body()[field] {
                 changes.push(format!("its {field} has changed"));
             }
         }
     }
 
-    /// Makes `patch` replace this task's callback body with that of `job`, if the two differ.
-    fn patch_callback_body(&self, job: &Job, patch: &mut TaskPatch) -> anyhow::Result<()> {
-        if self.body == *job.callback_body() {
-            return Ok(());
+    /// Gives this task the body and the variables of `job`.
+    ///
+    /// A stored task may have its variables in its body, where its receiver expects them. They stay there until they change.
+    fn plan_callback_change(&self, job: &Job, update: &mut Update) -> anyhow::Result<()> {
+        let mut callback = CallbackPatch::default();
+        let mut new_body = job.callback_body().clone();
+
+        let wanted = job.header(variables::HEADER);
+        let has_header = self.definition.callback.headers.contains_key(variables::HEADER);
+        let in_body = self.body.get("environment");
+        let is_same_in_body = in_body.is_some() && in_body == wanted.map(serde_json::from_str).transpose()?.as_ref();
+
+        if is_same_in_body && !has_header {
+            new_body["environment"] = self.body["environment"].clone();
+        } else if wanted.is_some() || has_header || in_body.is_some() {
+            let header = (variables::HEADER.to_owned(), wanted.map(str::to_owned));
+            callback.headers = Patch::Set(BTreeMap::from([header]));
+
+            if in_body.is_some() && wanted.is_some() {
+                let name = variables::HEADER;
+                update
+                    .changes
+                    .push(format!("{NEW_VARIABLES}, and moves from the body to the header {name}"));
+            } else if has_header && wanted.is_some() {
+                update.has_uncompared_variables = true;
+            } else {
+                update.changes.push(NEW_VARIABLES.to_owned());
+            }
         }
 
-        // The API takes a JSON merge patch, so compute one that turns the old body into the new one.
-        let old_body = self.definition.callback.body.as_ref();
-        let new_body: RawJson = job.callback_body().clone().into();
-        let body_patch = patch_between(old_body, &new_body)?;
-        patch.callback = Patch::Set(CallbackPatch::default().with_body(body_patch));
+        if self.body != new_body {
+            // The API takes a JSON merge patch, so compute one that turns the old body into the new one.
+            let old_body = self.definition.callback.body.as_ref();
+            callback = callback.with_body(patch_between(old_body, &RawJson::from(new_body))?);
+        }
+        if callback != CallbackPatch::default() {
+            update.patch.callback = Patch::Set(callback);
+        }
         Ok(())
     }
 
