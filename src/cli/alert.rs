@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 
 use clap::Subcommand;
+use serde_json::{Map, Value, json};
 
 use crate::complain;
 use crate::exit::usage;
 use crate::online::{Api, segment};
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
+use crate::resource::found;
 use crate::resource_write::{WriteMode, merge_patch};
-use xcron_client::Request;
-use xcron_types::alerts::{Alert, AlertConditions, AlertDefinition, AlertMatch, ChannelKind, Removed, WhenFailed};
+use xcron_types::alerts::{Alert, AlertConditions, AlertDefinition, AlertMatch, Removed, WhenFailed};
 use xcron_types::common::{Label, Page};
 use xcron_types::json::Duration;
 use xcron_types::problem::Code;
@@ -24,7 +25,7 @@ Examples:
   xcron alert set billing --label team=billing --channel chat --failed-after 3
   xcron alert set clearing --task clearing --channel chat,mail --failed --no-success-for 26h
   xcron alert set quiet --namespace tests --ignore  # the operator does not hear of it
-  xcron alert update failures --no-success-for 26h  # keeps the other conditions
+  xcron alert set failures --no-success-for 26h     # keeps the other conditions
   xcron alert list
   xcron alert delete billing";
 const NAME: &str = "The rule's name";
@@ -40,33 +41,30 @@ pub(super) enum Command {
         #[arg(help = NAME)]
         name: String,
     },
-    /// Create or replace an alert rule; without a condition, it reports failed, overdue and lost runs
-    #[command(mut_arg("channel", |flag| flag.required_unless_present("ignore")))]
-    Set {
-        #[arg(help = NAME)]
-        name: String,
-        #[command(flatten)]
-        fields: Fields,
-        #[command(flatten)]
-        mode: WriteMode,
-    },
-    /// Change some options of an alert rule, and keep the others; --channel and --task replace their lists
-    Update {
-        #[arg(help = NAME)]
-        name: String,
-        #[command(flatten)]
-        fields: Fields,
-        /// Remove a condition or another option; can be repeated
-        #[arg(long, value_name = "OPTION", value_parser = RESETS)]
-        reset: Vec<String>,
-        #[command(flatten)]
-        mode: WriteMode,
-    },
+    /// Create an alert rule, or change some of its options; --channel and --task replace their lists
+    ///
+    /// A new rule without a condition reports failed, overdue and lost runs.
+    Set(Change),
+    /// Like 'set', but fails if the rule does not exist
+    Update(Change),
     /// Delete an alert rule
     Delete {
         #[arg(help = NAME)]
         name: String,
     },
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Change {
+    #[arg(help = NAME)]
+    name: String,
+    #[command(flatten)]
+    fields: Fields,
+    /// Remove a condition or another option; can be repeated
+    #[arg(long, value_name = "OPTION", value_parser = RESETS)]
+    reset: Vec<String>,
+    #[command(flatten)]
+    mode: WriteMode,
 }
 
 #[derive(Debug, clap::Args)]
@@ -195,7 +193,7 @@ impl Fields {
     }
 }
 
-/// In `alert set`, `--overdue=false` alone asks for the default events (failed, lost and overdue runs) without the
+/// For a new rule, `--overdue=false` alone asks for the default events (failed, lost and overdue runs) without the
 /// overdue ones. Once `overdue` is set, the server adds no default events, so this sets the other two.
 fn add_default_events(when: &mut AlertConditions) {
     let mut without_events = AlertConditions::default();
@@ -213,10 +211,12 @@ fn watched(alert: &Alert) -> String {
     let AlertMatch { labels, tasks } = &alert.definition.matches;
     let labels = labels.iter().map(|(name, value)| format!("{name}={value}"));
     let all: Vec<String> = labels.chain(tasks.iter().flatten().cloned()).collect();
-    if all.is_empty() {
-        "(all)".to_owned()
-    } else {
+    if !all.is_empty() {
         all.join(", ")
+    } else if alert.definition.when.is_some_and(|when| when.fallback) {
+        "(all others)".to_owned()
+    } else {
+        "(all)".to_owned()
     }
 }
 
@@ -278,23 +278,14 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             let response = client.get_alert(checked_name(&name)?).raw().await?;
             show.one(&response.body, ID_FIELD)
         }
-        Command::Set { name, fields, mode } => {
-            let mut rule = fields.definition()?;
-            if let Some(when) = &mut rule.when {
-                add_default_events(when);
-            }
-            let request = client.put_alert(checked_name(&name)?, &rule);
-            write_rule(api, show, &name, &rule.matches, request, mode).await
+        Command::Set(change) => {
+            let request = api.auxiliary_client().get_alert(checked_name(&change.name)?);
+            let stored = found(request.await)?;
+            write_rule(api, show, change, stored.map(|rule| rule.definition)).await
         }
-        Command::Update {
-            name,
-            fields,
-            reset,
-            mode,
-        } => {
-            let given = fields.definition()?;
-            let request = client.update_alert(checked_name(&name)?, &merge_patch(&given, &reset, path_of)?);
-            write_rule(api, show, &name, &given.matches, request, mode).await
+        Command::Update(change) => {
+            let stored = api.auxiliary_client().get_alert(checked_name(&change.name)?).await?;
+            write_rule(api, show, change, Some(stored.definition)).await
         }
         Command::Delete { name } => {
             let response = client.delete_alert(checked_name(&name)?).raw().await?;
@@ -307,20 +298,24 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
     }
 }
 
-/// Sends the write of an alert rule, and prints it. Warns if the rule used to cover all tasks and no longer does, or
-/// if it names tasks or labels that do not exist.
-async fn write_rule(
-    api: &Api,
-    show: Show,
-    name: &str,
-    matches: &AlertMatch,
-    request: Request<Alert>,
-    mode: WriteMode,
-) -> anyhow::Result<()> {
-    let has_task_filter = *matches != AlertMatch::default();
-    let is_narrowing = has_task_filter && stored_rule_covers_all_tasks(api, name).await;
+/// Creates an alert rule or changes the `stored` one, and prints it. Warns if the rule used to cover all tasks and no
+/// longer does, or if it names tasks or labels that do not exist.
+async fn write_rule(api: &Api, show: Show, change: Change, stored: Option<AlertDefinition>) -> anyhow::Result<()> {
+    let given = change.fields.definition()?;
+    let covered_all_tasks = stored
+        .as_ref()
+        .is_some_and(|rule| rule.matches == AlertMatch::default());
+    let is_narrowing = covered_all_tasks && given.matches != AlertMatch::default();
 
-    let response = mode.send(request).await?;
+    let request = match &stored {
+        Some(stored) => api
+            .sdk()
+            .update_alert(&change.name, &patch_of(&given, &change.reset, stored)?),
+        None => api
+            .sdk()
+            .put_alert(&change.name, &new_rule(given, &change.name, &change.reset)?),
+    };
+    let response = change.mode.send(request).await?;
     let alert: Alert = serde_json::from_slice(&response.body)?;
 
     // A Raft group that has no leader cannot confirm the change, and keeps the old rules until it has one.
@@ -328,33 +323,42 @@ async fn write_rule(
     if is_narrowing {
         complain("warning: this rule covered all tasks; nobody hears of the others unless another rule covers them");
     }
-    warn_if_cluster_is_not_reported(api, &alert.definition).await;
     warn_of_unknown_tasks_or_labels(api, alert.definition.matches).await;
     show.written(&response.body, ID_FIELD)
 }
 
-/// Warns of each channel that gets nothing of `--cluster`, because the cluster's problems are sent only as incidents.
-async fn warn_if_cluster_is_not_reported(api: &Api, rule: &AlertDefinition) {
-    let when = rule.when.unwrap_or_default();
-    if when.cluster != Some(true) || when.incidents == Some(true) {
-        return;
+fn new_rule(mut given: AlertDefinition, name: &str, resets: &[String]) -> anyhow::Result<AlertDefinition> {
+    let is_ignoring = given.when.is_some_and(|when| when.ignore);
+    if !resets.is_empty() || (given.channels.is_empty() && !is_ignoring) {
+        return Err(usage(format!(
+            "there is no alert rule {name} yet: to create it, pass --channel or --ignore, and no --reset"
+        )));
     }
 
-    for name in &rule.channels {
-        let channel = api.auxiliary_client().get_channel(name).await;
-        let is_webhook = channel.is_ok_and(|channel| channel.definition.kind == ChannelKind::Webhook);
-        if is_webhook || when.incidents == Some(false) {
-            complain(&format!(
-                "warning: channel {name} gets only the events of this namespace's tasks; add --incidents, so that it hears of the cluster"
-            ));
-        }
+    if let Some(when) = &mut given.when {
+        add_default_events(when);
     }
+    Ok(given)
 }
 
-/// Whether the rule is known to exist, and to match every task of its namespace.
-async fn stored_rule_covers_all_tasks(api: &Api, name: &str) -> bool {
-    let rule = api.auxiliary_client().get_alert(name).await;
-    rule.is_ok_and(|rule| rule.definition.matches == AlertMatch::default())
+/// Builds the merge patch for the `stored` rule. A rule either ignores its tasks or has channels and conditions, so
+/// the one replaces the other.
+fn patch_of(given: &AlertDefinition, resets: &[String], stored: &AlertDefinition) -> anyhow::Result<Value> {
+    let mut patch = merge_patch(given, resets, path_of)?;
+
+    if given.when.is_some_and(|when| when.ignore) {
+        patch["channels"] = json!([]);
+        for condition in json!(stored.when).as_object().into_iter().flat_map(Map::keys) {
+            // Indexing adds a missing field as null.
+            let _ = &mut patch["when"][condition];
+        }
+    } else if stored.channels.is_empty() && !given.channels.is_empty() {
+        match given.when {
+            Some(_) => patch["when"]["ignore"] = Value::Null,
+            None => patch["when"] = Value::Null,
+        }
+    }
+    Ok(patch)
 }
 
 /// Warns if an alert rule names tasks or labels that do not exist. Creating a rule before its tasks is allowed, but a

@@ -11,6 +11,7 @@ use crate::exit::{CliError, Exit, usage};
 use crate::online::{Api, segment};
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
+use crate::resource::found;
 use crate::resource_write::{WriteMode, merge_patch};
 use xcron_core::task::HIDDEN;
 use xcron_types::alerts::{Channel, ChannelDefinition, ChannelKind, ChannelTest};
@@ -22,7 +23,7 @@ Examples:
   xcron channel set robot --kind dingtalk --url-file robot.url --secret-file robot.secret
   xcron channel set mail --kind email --url smtp://mail.example:587 --from xcron@example.com \\
       --to ops@example.com --username xcron --password-env SMTP_PASSWORD
-  xcron channel update mail --to ops@example.com,dev@example.com
+  xcron channel set mail --to ops@example.com,dev@example.com
   xcron channel test chat
   xcron channel list
 
@@ -41,40 +42,39 @@ pub(super) enum Command {
         #[arg(help = NAME)]
         name: String,
     },
-    /// Create or replace a channel; '***' keeps a stored secret
+    /// Create a channel, or change some of its options; a namespace's first channel gets its failures
     Set {
-        #[arg(help = NAME)]
-        name: String,
-        /// The service: slack, dingtalk, feishu, wecom, webhook or email
+        #[command(flatten)]
+        change: Box<Change>,
+        /// The service: slack, dingtalk, feishu, wecom, webhook or email; another one replaces the channel [default: the stored kind]
         #[arg(long)]
-        kind: ChannelKind,
-        #[command(flatten)]
-        fields: Box<Fields>,
-        #[command(flatten)]
-        mode: WriteMode,
+        kind: Option<ChannelKind>,
     },
-    /// Change some options of a channel, and keep the others
-    Update {
-        #[arg(help = NAME)]
-        name: String,
-        #[command(flatten)]
-        fields: Box<Fields>,
-        /// Remove an option; can be repeated
-        #[arg(long, value_name = "OPTION", value_parser = ["secret", "sign-with", "username", "password", "no-starttls"])]
-        reset: Vec<String>,
-        #[command(flatten)]
-        mode: WriteMode,
-    },
+    /// Like 'set', but fails if the channel does not exist
+    Update(Box<Change>),
     /// Send a test message and print the service's reply
     Test {
         #[arg(help = NAME)]
         name: String,
     },
-    /// Delete a channel that no alert rule uses
+    /// Delete a channel that no alert rule uses, apart from the rule 'fallback'
     Delete {
         #[arg(help = NAME)]
         name: String,
     },
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Change {
+    #[arg(help = NAME)]
+    name: String,
+    #[command(flatten)]
+    fields: Fields,
+    /// Remove an option; can be repeated
+    #[arg(long, value_name = "OPTION", value_parser = ["secret", "sign-with", "username", "password", "no-starttls"])]
+    reset: Vec<String>,
+    #[command(flatten)]
+    mode: WriteMode,
 }
 
 #[derive(Debug, clap::Args)]
@@ -124,11 +124,11 @@ pub(super) struct Fields {
 
 impl Fields {
     /// Builds the merge patch that sets the given flags, and removes the options in `resets`.
-    fn patch(self, resets: &[String]) -> anyhow::Result<Value> {
-        // The channel keeps its kind, and the secrets that no flag gives.
-        let mut given = serde_json::to_value(self.definition(ChannelKind::Webhook)?)?;
+    fn patch(self, kind: Option<ChannelKind>, resets: &[String]) -> anyhow::Result<Value> {
+        // The channel keeps the secrets that no flag gives.
+        let mut given = serde_json::to_value(self.definition(kind.unwrap_or(ChannelKind::Webhook))?)?;
         if let Some(fields) = given.as_object_mut() {
-            fields.retain(|name, value| name != "kind" && value != HIDDEN);
+            fields.retain(|name, value| (name != "kind" || kind.is_some()) && value != HIDDEN);
         }
         merge_patch(&given, resets, |option| option.replace("no_starttls", "starttls"))
     }
@@ -236,30 +236,38 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             let response = client.get_channel(checked_name(&name)?).raw().await?;
             show.one(&response.body, "name")
         }
-        Command::Set {
-            name,
-            kind,
-            fields,
-            mode,
-        } => {
-            let request = client.put_channel(checked_name(&name)?, &fields.definition(kind)?);
-            show.written(&mode.send(request).await.map_err(with_flag_names)?.body, "name")
+        Command::Set { change, kind } => {
+            let request = api.auxiliary_client().get_channel(checked_name(&change.name)?);
+            let stored_kind = found(request.await)?.map(|channel| channel.definition.kind);
+            if kind.is_none() && stored_kind.is_none() {
+                return Err(usage(format!(
+                    "there is no channel {} yet: pass --kind to create it",
+                    change.name
+                )));
+            }
+            write(api, show, *change, kind, kind.is_some() && kind != stored_kind).await
         }
-        Command::Update {
-            name,
-            fields,
-            reset,
-            mode,
-        } => {
-            let request = client.update_channel(checked_name(&name)?, &fields.patch(&reset)?);
-            show.written(&mode.send(request).await.map_err(with_flag_names)?.body, "name")
-        }
+        Command::Update(change) => write(api, show, *change, None, false).await,
         Command::Test { name } => send_test(api, show, &name).await,
         Command::Delete { name } => {
             let response = client.delete_channel(checked_name(&name)?).raw().await?;
             show.done(&name, &response.body, &format!("deleted {name}"))
         }
     }
+}
+
+/// Writes the options of `change`. With `is_new`, they are the whole channel.
+async fn write(api: &Api, show: Show, change: Change, kind: Option<ChannelKind>, is_new: bool) -> anyhow::Result<()> {
+    let name = checked_name(&change.name)?;
+    let request = match kind {
+        Some(kind) if is_new => api.sdk().put_channel(name, &change.fields.definition(kind)?),
+        _ => api
+            .sdk()
+            .update_channel(name, &change.fields.patch(kind, &change.reset)?),
+    };
+
+    let response = change.mode.send(request).await.map_err(with_flag_names)?;
+    show.written(&response.body, "name")
 }
 
 /// Rewords the node's refusal of a channel, so that it names the flags of its secrets instead of the API's fields.

@@ -19,11 +19,12 @@ const TASKS_NAMED: usize = 5;
 const CODES: &str = "\
 Exit codes:
   0 OK        nothing needs attention
-  0 ATTENTION work is unfinished or at risk; a monitor should use --strict
-  1 WARNING   tasks run, but 'xcron cluster status' shows a problem, an alert channel is failing, a calendar is about to expire,
-              or lateness exceeds --late-p99; with --strict, also unfinished work, risks to work, and a slow disk or CPU
+  0 ATTENTION work is at risk; a monitor should use --strict
+  1 WARNING   work has failed or is overdue, 'xcron cluster status' shows a problem, an alert channel is failing, a calendar is
+              about to expire, or lateness exceeds --late-p99; with --strict, also risks to work, and a slow disk or CPU
   2 CRITICAL  the node is unreachable or not ready, or some groups have no leader
-  3 UNKNOWN   the request was rejected, for example for lack of a token; with --strict, also if a part could not be read";
+  3 UNKNOWN   the request was rejected, for example for lack of a token, or unfinished work could not be read;
+              with --strict, also if another part could not be read";
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = CODES)]
@@ -31,7 +32,7 @@ pub(super) struct Args {
     /// Warn if the last minute's p99 lateness exceeds this; includes waiting for a flow's rate limit
     #[arg(long, value_name = "DURATION", value_parser = read_duration)]
     late_p99: Option<u64>,
-    /// Also warn if work is overdue, has failed or is at risk; use this in monitors
+    /// Also warn of risks to work, such as an absent node or an expiring token; use this in monitors
     #[arg(long, conflicts_with = "ready")]
     strict: bool,
     /// After the first line, list each finding with the command that fixes it
@@ -53,7 +54,7 @@ pub(super) struct Args {
 #[serde(rename_all = "lowercase")]
 pub(super) enum Level {
     Ok,
-    /// Work is unfinished or at risk, which fails only a strict check.
+    /// Work is at risk, which fails only a strict check.
     Attention,
     Warning,
     Critical,
@@ -188,31 +189,42 @@ async fn check(args: &Args, api: &Api) -> anyhow::Result<CheckResult> {
         figures.late_p99_ms = Some(late_ms);
     }
 
-    let level = match report.findings.iter().map(|finding| finding.severity).min() {
-        Some(FindingSeverity::Critical) => Level::Critical,
-        Some(FindingSeverity::Warning) => Level::Warning,
-        Some(FindingSeverity::Unfinished) if args.strict => Level::Warning,
-        _ if args.strict && report.findings.iter().any(HealthFinding::is_slow_machine) => Level::Warning,
-        Some(FindingSeverity::Unknown) if args.strict => Level::Unknown,
-        Some(FindingSeverity::Unfinished) => Level::Attention,
-        _ => Level::Ok,
-    };
     Ok(CheckResult {
-        level,
+        level: level_of(&report, args.strict),
         summary: summary(&report),
         figures,
         report: Some(report),
     })
 }
 
+fn level_of(report: &HealthReport, is_strict: bool) -> Level {
+    let has = |is_wanted: fn(&HealthFinding) -> bool| report.findings.iter().any(is_wanted);
+    let has_unread_work =
+        has(|finding| finding.kind == FindingKind::Unknown && finding.cause.as_deref() == Some("work"));
+
+    match report.findings.iter().map(|finding| finding.severity).min() {
+        Some(FindingSeverity::Critical) => Level::Critical,
+        Some(FindingSeverity::Warning) => Level::Warning,
+        Some(FindingSeverity::Unfinished) if is_strict || has(is_failed_or_overdue) => Level::Warning,
+        _ if is_strict && has(HealthFinding::is_slow_machine) => Level::Warning,
+        Some(FindingSeverity::Unknown) if is_strict => Level::Unknown,
+        _ if has_unread_work => Level::Unknown,
+        Some(FindingSeverity::Unfinished) => Level::Attention,
+        _ => Level::Ok,
+    }
+}
+
+fn is_failed_or_overdue(finding: &HealthFinding) -> bool {
+    matches!(
+        finding.kind,
+        FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::ExpiredFailures
+    )
+}
+
 /// The problems in full, then a few names for each kind of unfinished work, then the notes.
 fn summary(report: &HealthReport) -> String {
     let is_problem = |finding: &&HealthFinding| {
-        let is_listed_by_name = matches!(
-            finding.kind,
-            FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::ExpiredFailures
-        );
-        (finding.needs_attention() && !is_listed_by_name)
+        (finding.needs_attention() && !is_failed_or_overdue(finding))
             || finding.kind == FindingKind::Calendar
             || finding.cause.as_deref() == Some("settings")
     };

@@ -66,6 +66,9 @@ enum Command {
         /// Show progress until the node has left
         #[arg(long)]
         wait: bool,
+        /// Drain it although too few nodes are left for its replicas
+        #[arg(long)]
+        allow_fewer_replicas: bool,
     },
     /// Permanently remove a dead node, and replace its replicas now
     Remove {
@@ -105,7 +108,11 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
             Command::Status { groups } => status(&api, show, groups).await,
             Command::Wait(args) => wait::run(&api, show, &args).await,
             Command::Verify => verify::run(&api, show).await,
-            Command::Drain { node, wait } => nodes::drain(&api, show, &node, wait).await,
+            Command::Drain {
+                node,
+                wait,
+                allow_fewer_replicas,
+            } => nodes::drain(&api, show, &node, wait, allow_fewer_replicas).await,
             Command::Remove { node, wait } => nodes::remove(&api, show, &node, wait).await,
             Command::Replicas { count } => replicas(&api, show, &count).await,
             Command::ResumeRuns(args) => holds::resume(&api, show, &args).await,

@@ -1,6 +1,5 @@
 //! `xcron flow`: shows and sets the limits of flows, and pauses them.
 
-use std::collections::BTreeSet;
 use std::convert::identity;
 use std::time::Duration;
 
@@ -11,15 +10,14 @@ use crate::online::Api;
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
 use crate::resource_write::{WriteMode, merge_patch};
-use xcron_core::flow::timers_flow_of;
 use xcron_types::flows::{Flow, FlowActivity, FlowLimits, FlowList, FlowListQuery, PauseFlow};
-use xcron_types::v1::TaskStatus;
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
   xcron flow set billing-api --rate 100/s --concurrency 20
   xcron flow set https://api.example --rate 10/m    # tasks with this target and no flow
-  xcron flow update billing-api --concurrency 40    # keeps the rate
+  xcron flow set billing-api --concurrency 40       # keeps the rate
+  xcron flow set billing-api --reset rate
   xcron flow pause billing-api --note 'receiver maintenance'
   xcron flow resume billing-api
   xcron flow list
@@ -35,28 +33,11 @@ pub(super) enum Command {
         #[arg(help = NAME)]
         name: String,
     },
-    /// Set a flow's limits; an omitted limit is removed
-    Set {
-        #[arg(help = NAME)]
-        name: String,
-        #[command(flatten)]
-        limits: Limits,
-        #[command(flatten)]
-        mode: WriteMode,
-    },
-    /// Change some of a flow's limits, and keep the others
-    Update {
-        #[arg(help = NAME)]
-        name: String,
-        #[command(flatten)]
-        limits: Limits,
-        /// Remove a limit; can be repeated
-        #[arg(long, value_name = "OPTION", value_parser = ["rate", "concurrency"])]
-        reset: Vec<String>,
-        #[command(flatten)]
-        mode: WriteMode,
-    },
-    /// Pause a flow; due runs wait until it is resumed
+    /// Set some of a flow's limits, and keep the others
+    Set(Change),
+    /// The same as 'set'
+    Update(Change),
+    /// Pause a flow, or all calls of a target; due runs wait until it is resumed
     Pause {
         #[arg(help = NAME)]
         name: String,
@@ -69,6 +50,19 @@ pub(super) enum Command {
         #[arg(help = NAME)]
         name: String,
     },
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Change {
+    #[arg(help = NAME)]
+    name: String,
+    #[command(flatten)]
+    limits: Limits,
+    /// Remove a limit; can be repeated
+    #[arg(long, value_name = "OPTION", value_parser = ["rate", "concurrency"])]
+    reset: Vec<String>,
+    #[command(flatten)]
+    mode: WriteMode,
 }
 
 #[derive(Debug, clap::Args)]
@@ -141,9 +135,6 @@ const FLOWS: Table<Flow> = Table {
 
 pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
     let client = api.sdk();
-    if let Command::Set { name, .. } | Command::Update { name, .. } | Command::Pause { name, .. } = &command {
-        note_if_unused(api, name).await;
-    }
     match command {
         Command::List => {
             let query = FlowListQuery { activity: Some(true) };
@@ -161,27 +152,17 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             Ok(())
         }
         Command::Show { name } => show.one(&client.get_flow(&name).raw().await?.body, "name"),
-        Command::Set { name, limits, mode } => {
-            let response = mode.send(client.put_flow(&name, &limits.into())).await?;
+        Command::Set(change) | Command::Update(change) => {
+            let patch = merge_patch(&FlowLimits::from(change.limits), &change.reset, identity)?;
+            let response = change.mode.send(client.update_flow(&change.name, &patch)).await?;
+            note_if_unused(api, &change.name).await;
             show.written(&response.body, "name")
-        }
-        Command::Update {
-            name,
-            limits,
-            reset,
-            mode,
-        } => {
-            let patch = merge_patch(&FlowLimits::from(limits), &reset, identity)?;
-            show.written(&mode.send(client.update_flow(&name, &patch)).await?.body, "name")
         }
         Command::Pause { name, note } => {
             let response = client.pause_flow(&name, &PauseFlow { note }).raw().await?;
+            note_if_unused(api, &name).await;
             let message = format!("paused {name}; due runs wait until 'xcron flow resume {name}'");
-            show.done(&name, &response.body, &message)?;
-            if name.contains("://") && !api.prints_curl_commands() {
-                note_other_flows(api, &name).await;
-            }
-            Ok(())
+            show.done(&name, &response.body, &message)
         }
         Command::Resume { name } => {
             let response = client.resume_flow(&name).raw().await?;
@@ -190,67 +171,18 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
     }
 }
 
-/// Names the flows that still call a target although it is paused.
-async fn note_other_flows(api: &Api, target: &str) {
-    const TASKS_CHECKED: usize = 500;
-
-    let mut flows = BTreeSet::new();
-    let mut is_complete = true;
-    // Recurring tasks are listed by themselves, because pending orders can outnumber them by millions.
-    for kind in ["periodic", "one_shot"] {
-        let request = api
-            .auxiliary_client()
-            .tasks()
-            .list()
-            .param("target", target)
-            .param("kind", kind);
-        let listed = tokio::time::timeout(Duration::from_secs(3), request.page_size(TASKS_CHECKED).send()).await;
-        let Ok(Ok(response)) = listed else {
-            is_complete = false;
-            continue;
-        };
-
-        let page = response.value;
-        is_complete &= page.next_page_token.is_none() && page.incomplete.is_empty();
-        let pending = page.tasks.into_iter().filter(|task| task.status == TaskStatus::Pending);
-        flows.extend(pending.filter_map(|task| task.definition.flow));
-    }
-
-    flows.retain(|flow| timers_flow_of(flow).is_none());
-    if !flows.is_empty() {
-        let names = Vec::from_iter(flows).join(", ");
-        complain(&format!(
-            "note: these flows also call {target}, and this pause does not stop them: {names}"
-        ));
-    }
-    if !is_complete {
-        complain("note: not all tasks of the target were checked; this pause stops none that names its own flow");
-    }
-}
-
 /// A limit or a pause for a misspelled name would hold nothing back.
 async fn note_if_unused(api: &Api, name: &str) {
-    if api.prints_curl_commands() {
-        return;
-    }
     let request = api
         .auxiliary_client()
         .tasks()
         .list()
         .param(if name.contains("://") { "target" } else { "flow" }, name);
-    // A pause is urgent.
     let listed = tokio::time::timeout(Duration::from_secs(1), request.page_size(1).send()).await;
     if matches!(listed, Ok(Ok(page)) if page.value.tasks.is_empty() && page.value.incomplete.is_empty() && page.value.next_page_token.is_none())
     {
-        crate::complain(&format!(
+        complain(&format!(
             "note: no task uses the flow {name:?} yet; 'xcron flow list' shows those in use"
         ));
-
-        let looks_like_host = !name.contains("://") && name.contains([':', '.']);
-        if looks_like_host {
-            crate::complain(&format!(
-                "note: a target needs its scheme, as in http://{name} or https://{name}"
-            ));
-        }
     }
 }

@@ -14,9 +14,9 @@ use xcron_types::namespaces::{NamespaceStatus, SetQuota};
 pub(super) const EXAMPLES: &str = "\
 Examples:
   xcron namespace set billing --pending 1000000 --creates-per-second 500
-  xcron namespace update billing --pending 2000000    # keeps the other limits
+  xcron namespace set billing --pending 2000000    # keeps the other limits
   xcron namespace show billing
-  xcron namespace set billing                     # remove its quota
+  xcron namespace set billing --reset pending
   xcron namespace set-default --attempts-per-second 500 --callbacks-in-flight 200
   xcron task list --namespace billing";
 
@@ -29,46 +29,35 @@ pub(super) enum Command {
         /// The namespace's name
         name: Namespace,
     },
-    /// Set a namespace's quota; an omitted limit is removed
-    Set {
-        /// The namespace's name
-        name: Namespace,
-        #[command(flatten)]
-        limits: Limits,
-        #[command(flatten)]
-        mode: WriteMode,
-    },
-    /// Change some limits of a namespace's quota, and keep the others
-    Update {
-        /// The namespace's name
-        name: Namespace,
-        #[command(flatten)]
-        limits: Limits,
-        /// Remove a limit; can be repeated
-        #[arg(long, value_name = "OPTION", value_parser = LIMIT_NAMES)]
-        reset: Vec<String>,
-        #[command(flatten)]
-        mode: WriteMode,
-    },
+    /// Set some limits of a namespace's quota, and keep the others
+    Set(NamedChange),
+    /// The same as 'set'
+    Update(NamedChange),
     /// Show the default quota
     ShowDefault,
-    /// Set the limits for namespaces that do not set their own; an omitted limit is removed
-    SetDefault {
-        #[command(flatten)]
-        limits: Limits,
-        #[command(flatten)]
-        mode: WriteMode,
-    },
-    /// Change some limits of the default quota, and keep the others
-    UpdateDefault {
-        #[command(flatten)]
-        limits: Limits,
-        /// Remove a limit; can be repeated
-        #[arg(long, value_name = "OPTION", value_parser = LIMIT_NAMES)]
-        reset: Vec<String>,
-        #[command(flatten)]
-        mode: WriteMode,
-    },
+    /// Set some of the limits for namespaces that do not set their own, and keep the others
+    SetDefault(Change),
+    /// The same as 'set-default'
+    UpdateDefault(Change),
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct NamedChange {
+    /// The namespace's name
+    name: Namespace,
+    #[command(flatten)]
+    change: Change,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct Change {
+    #[command(flatten)]
+    limits: Limits,
+    /// Remove a limit; can be repeated
+    #[arg(long, value_name = "OPTION", value_parser = LIMIT_NAMES)]
+    reset: Vec<String>,
+    #[command(flatten)]
+    mode: WriteMode,
 }
 
 const LIMIT_NAMES: [&str; 5] = [
@@ -135,33 +124,20 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             let response = api.narrowed(client.get_namespace(name.as_str())).raw().await?;
             show.one(&response.body, "name")
         }
-        Command::Set { name, limits, mode } => {
-            let response = mode.send(client.put_namespace(name.as_str(), &limits.into())).await?;
-            show.written(&response.body, "name")
-        }
-        Command::Update {
-            name,
-            limits,
-            reset,
-            mode,
-        } => {
-            let patch = merge_patch(&SetQuota::from(limits), &reset, identity)?;
-            let response = mode.send(client.update_namespace(name.as_str(), &patch)).await?;
+        Command::Set(NamedChange { name, change }) | Command::Update(NamedChange { name, change }) => {
+            let patch = merge_patch(&SetQuota::from(change.limits), &change.reset, identity)?;
+            let response = change.mode.send(client.update_namespace(name.as_str(), &patch)).await?;
             show.written(&response.body, "name")
         }
         Command::ShowDefault => {
             api.refuse_namespace_for_default()?;
             show.one(&client.get_default_quota().raw().await?.body, "quota")
         }
-        Command::SetDefault { limits, mode } => {
+        Command::SetDefault(change) | Command::UpdateDefault(change) => {
             api.refuse_namespace_for_default()?;
-            let response = mode.send(client.put_default_quota(&limits.into())).await?;
+            let patch = merge_patch(&SetQuota::from(change.limits), &change.reset, identity)?;
+            let response = change.mode.send(client.update_default_quota(&patch)).await?;
             show.written(&response.body, "quota")
-        }
-        Command::UpdateDefault { limits, reset, mode } => {
-            api.refuse_namespace_for_default()?;
-            let patch = merge_patch(&SetQuota::from(limits), &reset, identity)?;
-            show.written(&mode.send(client.update_default_quota(&patch)).await?.body, "quota")
         }
     }
 }

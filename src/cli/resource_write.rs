@@ -40,7 +40,7 @@ impl WriteMode {
     }
 }
 
-/// Builds the merge patch of an `update`. `given` is a definition with only the values of the flags. `resets` are the
+/// Builds the merge patch of a `set` or an `update`. `given` is a definition with only the values of the flags. `resets` are the
 /// options to remove, and `path_of` converts an option's name in snake case to its dotted path in the definition.
 pub(crate) fn merge_patch(
     given: &impl Serialize,

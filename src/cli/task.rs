@@ -13,10 +13,11 @@ use list::List;
 use selection::Selection;
 use update::Update;
 
+use crate::exit::usage;
 use crate::online::{Api, Online};
 use crate::output::Show;
+use crate::print;
 use crate::values::{TimeFlag, future_time, on_node_clock, period_label};
-use crate::{complain, print};
 use xcron_client::Request;
 use xcron_types::jobs::CancelRunRequest;
 use xcron_types::json::{Duration, ScheduleTime};
@@ -351,7 +352,7 @@ async fn run_now(
 ) -> anyhow::Result<()> {
     if tasks.is_filter() {
         if waits {
-            complain("warning: --wait has no effect beside --health, because it follows only one task");
+            return Err(usage("--wait follows only one task, so it needs an id"));
         }
         return tasks.apply(api, show, BulkAction::Run, None).await;
     }

@@ -32,6 +32,7 @@ use xcron_types::id::NodeId;
 use xcron_types::limits::{FLOWS_MAX, QUOTAS_MAX, TOKENS_MAX};
 
 mod alerting;
+mod flows;
 mod marks;
 mod order;
 pub mod resource;

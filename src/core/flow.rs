@@ -150,16 +150,13 @@ pub fn flow_key_of(task: &TaskId, flow: Option<&str>, url: &str) -> String {
     flow_key(&namespace, &flow.map_or_else(target, str::to_owned))
 }
 
-/// The keys of the flows whose limits and pauses apply to a task with these fields: its own, and for a timer also
-/// `timers-HASH` and its target's.
-pub fn governing_flow_keys(task: &TaskId, flow: Option<&str>, url: &str) -> Vec<String> {
-    let mut keys = vec![flow_key_of(task, flow, url)];
-    if let Some(timers) = flow.and_then(timers_flow_of) {
-        keys.push(flow_key_of(task, Some(timers), url));
-        keys.push(flow_key_of(task, None, url));
-        keys.dedup();
-    }
-    keys
+/// Whether a flow's name could be meant as a host, such as `api.example`, `localhost` or `shop:8080`.
+pub fn looks_like_host(name: &str) -> bool {
+    let has_port = name
+        .rsplit_once(':')
+        .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
+    let is_host = has_port || name.contains('.') || name == "localhost";
+    is_host && !name.contains("://") && timers_flow_of(name).is_none()
 }
 
 /// Returns `timers-HASH` for that name itself, and for the flow `timers-HASH:HANDLER` of one of its handlers.

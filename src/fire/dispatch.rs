@@ -80,6 +80,7 @@ mod loaded_task;
 mod lost;
 mod outcomes;
 mod pacing;
+mod paused_targets;
 mod persistent;
 mod prepare;
 mod read;

@@ -198,6 +198,9 @@ impl Keeper {
         self.jobs.watch(counted.iter().copied());
         self.parts.dispatcher.set_explicit_flows(counted);
         self.parts.dispatcher.limit(&limited);
+        if self.parts.clock.frozen().is_some() {
+            self.parts.dispatcher.revisit_held_runs();
+        }
     }
 
     /// Lets callbacks begin whose time has come, and asks for more. Returns how long there is nothing to do.

@@ -24,6 +24,7 @@ pub(crate) mod directory;
 mod events;
 mod explain;
 mod export;
+mod fallback_rule;
 mod fires;
 mod flows;
 mod forecast;

@@ -18,6 +18,9 @@ mod notification;
 
 pub use notification::{AlertNotification, NotifiedCount, NotifiedEvent};
 
+/// The name of the alert rule that is created with a namespace's first channel.
+pub const FALLBACK_RULE: &str = "fallback";
+
 // Variants are stored by position, so add new ones only at the end.
 named_enum! {
     /// The service that a channel sends to.
@@ -230,6 +233,7 @@ pub struct AlertMatch {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[schemars(deny_unknown_fields, rename = "AlertWhen")]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "each is a field of the JSON")]
 pub struct AlertConditions {
     /// Alert when a run fails.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -267,6 +271,10 @@ pub struct AlertConditions {
     /// namespaces, and no channel or other condition.
     #[serde(default, skip_serializing_if = "is_default")]
     pub ignore: bool,
+    /// Leave out the tasks that another rule ignores, or whose failures it sends to the same channels. A namespace's
+    /// first channel gets such a rule, named `fallback`.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub fallback: bool,
 }
 
 /// Which failed runs are reported.

@@ -14,7 +14,7 @@ pub use names::{AmbiguousName, is_node_name};
 pub(crate) use problem::if_understood;
 pub use problem::{AffectedGroups, ClusterProblem, NodeAddress, StandDownCause};
 pub use settings::{ClusterSettings, KeyFingerprint, NodeSettings};
-pub use status::{ClusterStatus, GroupStatus, NodeStatus, StatusQuery};
+pub use status::{ClusterStatus, DrainQuery, GroupStatus, NodeStatus, StatusQuery};
 
 /// The response of `/healthz` and `/readyz`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

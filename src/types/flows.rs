@@ -22,8 +22,8 @@ pub struct FlowListQuery {
 /// The query string of a request that limits or pauses a flow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FlowWriteQuery {
-    /// Allow a flow name that exceeds the length limit, so that such a flow can be imported from an export. Requires a
-    /// token for all namespaces.
+    /// Allow a flow name that looks like a host although no task has it yet, as an import needs. With a token for all
+    /// namespaces, also allow a name that exceeds the length limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = false)]
     pub imported: Option<bool>,

@@ -171,7 +171,6 @@ class OnTestClock(Scene):
         ):
             self.xcron(self.clearing_command(start))
         self.xcron(f"channel set chat --kind slack --url {self.chat.origin}/hook")
-        self.xcron(guide_command("alerts", "alert set"))
 
     def advance(self, by: timedelta) -> None:
         """Moves the clock, and waits for the message that the review at its end may have queued."""

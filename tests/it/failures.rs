@@ -123,7 +123,7 @@ pub fn daily() -> Value {
 async fn later_successes_give_no_all_clear_until_the_failed_day_is_resolved() {
     let setup = Setup::with_failed_day().await;
     setup.is_told("Open failures: 1").await;
-    setup.types("check", 0, "open failures: clearing");
+    setup.types("check", 1, "open failures: clearing");
     assert!(setup.get("/").await.contains("A run of clearing failed"));
     setup.types("task resolve clearing --note by-hand", 0, "clearing");
     // Viewers share the overview for a few seconds.
@@ -177,7 +177,7 @@ async fn check_names_the_failures_of_every_namespace_unless_it_is_given_one() {
     let setup = Setup::new().await;
     setup.task("t?namespace=billing", daily(), "/fail/").await;
     setup.advance("2h");
-    setup.types("check", 0, "open failures: billing/t");
+    setup.types("check", 1, "open failures: billing/t");
     assert!(!setup.types("check --namespace shop", 0, "OK").contains("billing"));
 }
 
@@ -234,7 +234,7 @@ async fn a_410_fails_its_run_and_the_schedule_goes_on() {
         let setup = Setup::new().await;
         setup.task("t", schedule, "/withdrawn/").await;
         setup.advance("25h");
-        setup.types("check", 0, "open failures: t");
+        setup.types("check", 1, "open failures: t");
 
         let failed = setup.sink.count();
         setup.sink.release();

@@ -193,3 +193,31 @@ async fn an_explicit_concurrency_overrides_the_adaptive_limit() {
     }
     assert_eq!(sink.count(), 8 + 96 + 10);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_paused_target_holds_its_runs_in_a_named_flow_but_no_others() {
+    let setup = crate::failures::Setup::new().await;
+    let other = Sink::start().await;
+    let target = setup.sink.url("");
+    setup.types(
+        &format!("task create --id held --after 1m --flow prices --to {target}/ok/"),
+        0,
+        "",
+    );
+    setup.types(
+        &format!(
+            "task create --id free --after 2m --flow prices --to {}",
+            other.url("/ok/")
+        ),
+        0,
+        "",
+    );
+    setup.types(&format!("flow pause {target}"), 0, "");
+
+    setup.advance("3m");
+    assert_eq!((setup.sink.of("held").len(), other.of("free").len()), (0, 1));
+    setup.types("task explain held", 0, "has been paused");
+
+    setup.types(&format!("flow resume {target}"), 0, "");
+    eventually("the held run", async || setup.sink.of("held").pop()).await;
+}

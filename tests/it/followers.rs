@@ -30,15 +30,15 @@ async fn paused_target() -> Setup {
     }
 
     let pause = format!("flow pause {}", setup.sink.url(""));
-    setup.types(&pause, 0, "this pause does not stop them: billing\n");
+    setup.types(&pause, 0, "paused");
     setup
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_targets_pause_holds_its_timers_until_it_ends() {
+async fn a_targets_pause_holds_all_its_flows_until_it_ends() {
     let setup = paused_target().await;
     setup.advance("2m");
-    assert_eq!(["timer", "older", "named"].map(|id| setup.sink.of(id).len()), [0, 0, 1]);
+    assert_eq!(["timer", "older", "named"].map(|id| setup.sink.of(id).len()), [0, 0, 0]);
 
     setup.types(&format!("flow resume {}", setup.sink.url("")), 0, "");
     setup.sink.wait_for_count(3).await;

@@ -222,7 +222,7 @@ async fn failures_that_are_too_old_to_retry_get_a_command_that_closes_them() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_rule_for_the_cluster_says_what_a_webhook_lacks() {
     let setup = with_incidents().await;
-    setup.types("alert set cluster --cluster --channel c", 0, "add --incidents");
+    setup.types("alert set cluster --cluster --channel c", 2, "(--incidents)");
 }
 
 #[tokio::test(flavor = "multi_thread")]

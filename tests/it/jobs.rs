@@ -202,7 +202,7 @@ async fn the_command_line_warns_of_what_would_go_unnoticed() {
             "warning: there is no task typo yet\n",
         ),
         (
-            "alert set a --channel chat --label team=typo",
+            "alert set a --channel chat --label team=typo --reset task",
             "warning: no task has these labels yet\n",
         ),
         (

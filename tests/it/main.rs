@@ -41,6 +41,7 @@ mod edits;
 mod failures;
 mod fields;
 mod firing;
+mod first_channel;
 mod first_start;
 mod flows;
 mod followers;

@@ -103,7 +103,7 @@ async fn the_command_in_the_alert_finishes_the_work() {
 async fn the_overview_the_badge_and_check_show_the_same_overdue_run() {
     let setup = Setup::watching("/fail/", json!({})).await;
     setup.advance("2h");
-    setup.types("check", 0, "ATTENTION: overdue: t;");
+    setup.types("check", 1, "WARNING: overdue: t;");
     setup.types("check --strict --details", 1, "xcron task retry t");
     assert!(setup.get("/").await.contains("t is overdue"));
     assert!(setup.get("/schedules").await.contains("Overdue"));

@@ -99,7 +99,7 @@ async fn a_long_wait_alerts_with_the_parent_and_its_period() {
     assert!(!setup.get("/v1/alerts/a/messages").await.contains("still waiting"));
     setup.advance("1h");
     setup.is_told("still waiting for period 2026-12-31 of file").await;
-    setup.types("check", 0, "clearing");
+    setup.types("check", 1, "clearing");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -150,7 +150,7 @@ impl Stage {
             return false;
         };
         let mut client = self.client(LOOKER, through);
-        let path = format!("/v1/cluster/nodes/{id:x}:drain");
+        let path = format!("/v1/cluster/nodes/{id:x}:drain?allow_fewer_replicas=true");
         // The result may be unknown, so the node may be draining.
         let asked = Draining {
             from_us: self.now_us(),

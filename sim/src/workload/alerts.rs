@@ -33,6 +33,14 @@ pub async fn set_up(stage: &Stage) {
         let pairs = channels.iter().map(|channel| (rule.to_owned(), (*channel).to_owned()));
         stage.recorder.lock().runs.subscriptions.extend(pairs);
     }
+    // A rule that ignores all tasks removes the first channel's fallback rule, and keeps no other rule from reporting.
+    put(
+        stage,
+        &mut client,
+        "/v1/alerts/others",
+        &json!({ "channels": [], "when": { "ignore": true } }),
+    )
+    .await;
     let body = json!({ "concurrency": JOB_FLOW_CONCURRENCY });
     put(stage, &mut client, &format!("/v1/flows/{JOB_FLOW}"), &body).await;
     stage.sleep_ms(KNOWN_MS).await;

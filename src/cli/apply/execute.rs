@@ -1,6 +1,8 @@
 //! Makes the changes that `xcron apply` has planned. Task writes are conditional, so they fail if the task has changed
 //! since the plan was made.
 
+use std::collections::BTreeSet;
+
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::Method;
 
@@ -21,12 +23,19 @@ pub(super) async fn run(client: &Client, plan: &mut Plan) -> anyhow::Result<()> 
     // the stages: parent tasks come before the tasks that need them, and deletes come last.
     let stage = |step: &Step| (step.kind, step.ancestor_count, step.action == Action::Delete);
 
+    let mut task_flows = BTreeSet::new();
+    for step in &plan.steps {
+        if let Some(Body::Task(task)) = &step.body {
+            task_flows.extend(task.flow.clone());
+        }
+    }
+
     let mut skipped_ids = Vec::new();
     for steps in plan.steps.chunk_by(|step, next| stage(step) == stage(next)) {
         // The cluster accepts only one edit of a namespace's calendars, flows, channels or alert rules at a time.
         let concurrency = if steps[0].kind == Kind::TASK { AT_ONCE } else { 1 };
 
-        let executions = stream::iter(steps).map(|step| execute_step(client, step));
+        let executions = stream::iter(steps).map(|step| execute_step(client, step, &task_flows));
         let outcomes: Vec<_> = executions.buffer_unordered(concurrency).try_collect().await?;
         for outcome in outcomes {
             if let StepOutcome::Skipped { task_id } = outcome {
@@ -49,9 +58,9 @@ enum StepOutcome {
 }
 
 /// Executes one step. A new task that the node refuses for having no future run is skipped. Any other error stops the
-/// apply.
-async fn execute_step(client: &Client, step: &Step) -> anyhow::Result<StepOutcome> {
-    let Err(error) = send_request(client, step).await else {
+/// apply. `task_flows` are the flows that the tasks of the plan name.
+async fn execute_step(client: &Client, step: &Step, task_flows: &BTreeSet<String>) -> anyhow::Result<StepOutcome> {
+    let Err(error) = send_request(client, step, task_flows).await else {
         return Ok(StepOutcome::Done);
     };
     let name = &step.name;
@@ -80,22 +89,31 @@ fn has_no_runs_left(task: &TaskSpec, refusal: &Error) -> bool {
 }
 
 /// Sends the request that creates, updates or deletes the step's task or resource.
-async fn send_request(client: &Client, step: &Step) -> anyhow::Result<()> {
+async fn send_request(client: &Client, step: &Step, task_flows: &BTreeSet<String>) -> anyhow::Result<()> {
     match &step.body {
-        Some(Body::Resource(_, definition)) => write_resource(client, step, definition).await,
+        Some(Body::Resource(_, definition)) => write_resource(client, step, definition, task_flows).await,
         Some(Body::Task(task)) => write_task(client, step, task).await,
         None => Ok(delete(client, step).await?),
     }
 }
 
 /// Writes a calendar, flow, channel or alert rule. Warns if some Raft groups have not confirmed the change yet.
-async fn write_resource(client: &Client, step: &Step, definition: &RawJson) -> anyhow::Result<()> {
+async fn write_resource(
+    client: &Client,
+    step: &Step,
+    definition: &RawJson,
+    task_flows: &BTreeSet<String>,
+) -> anyhow::Result<()> {
     let kind = step.kind.word();
     let name = &step.name;
 
     let mut request = resource::put(client, kind, name, definition.as_str());
     if let Some(owner) = &step.owner {
         request = request.param("owner", owner);
+    }
+    // The node would refuse a name that looks like a host, because the flow's tasks are written later.
+    if kind == "flow" && task_flows.contains(name) {
+        request = request.param("imported", true);
     }
     let response = request.await?;
 

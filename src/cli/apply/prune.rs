@@ -10,6 +10,7 @@ use crate::apply::planner::{Action, Plan, Step};
 use crate::apply::runs::Runs;
 use crate::resource::{self, ResourceMetadata};
 use xcron_client::Client;
+use xcron_types::alerts::FALLBACK_RULE;
 use xcron_types::json::RawJson;
 use xcron_types::tasks::Filter;
 use xcron_types::v1::TaskInfo;
@@ -180,7 +181,9 @@ impl ResourcePruner<'_> {
         let kind = stored.kind;
 
         let is_used_by_files = self.items.iter().any(|item| depends_on(&item.body, kind.word(), name));
-        let is_used_by_stored_rule = alert_rules.iter().any(|rule| is_alert_rule_untouched(rule, plan));
+        // The node takes the fallback rule off a channel that is deleted.
+        let is_used_by_stored_rule =
+            (alert_rules.iter()).any(|rule| rule != FALLBACK_RULE && is_alert_rule_untouched(rule, plan));
         let is_used_by_other_owners = kind.is_calendar() && self.has_tasks_of_other_owners(stored).await?;
         Ok(is_used_by_files || is_used_by_stored_rule || is_used_by_other_owners)
     }

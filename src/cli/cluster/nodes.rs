@@ -33,14 +33,24 @@ enum Prefer {
 
 /// `xcron cluster drain`: moves all replicas off a live node, which then exits. If a live and a dead node have the same
 /// name, the name means the live one.
-pub(super) async fn drain(api: &Api, show: Show, name_or_id: &str, wait: bool) -> anyhow::Result<()> {
+pub(super) async fn drain(
+    api: &Api,
+    show: Show,
+    name_or_id: &str,
+    wait: bool,
+    allows_fewer_replicas: bool,
+) -> anyhow::Result<()> {
     let cluster = api.auxiliary_client().cluster().await?;
     let id = resolve_node_id(&cluster, name_or_id, Prefer::LiveNode)?;
 
     // Learn the other nodes' addresses first, because the node that responds may be the one that leaves.
     let observer = if wait { Some(api.with_failover().await?) } else { None };
 
-    let response = api.sdk().drain_node(&id).send().await?;
+    let mut request = api.sdk().drain_node(&id);
+    if allows_fewer_replicas {
+        request = request.param("allow_fewer_replicas", true);
+    }
+    let response = request.send().await?;
     print_notes(&response.value.notes);
     // Warn if too few zones will remain to survive the loss of one. `cluster` is the state before the drain.
     if let Some(warning) = zone_warning_for_drain(&cluster, &id) {

@@ -152,6 +152,7 @@ impl DevNodes {
         let others: Vec<String> = others.map(|(_, peer)| peer).collect();
         // The first node makes the secret, and is told to found the cluster.
         let secret = self.nodes[0].data.join(SECRET);
+        let is_only_node = self.nodes.len() == 1;
         let node = &mut self.nodes[index];
         let is_founder = index == 0 && !node.data.exists();
         let is_alone = std::mem::take(&mut self.is_first_alone) || is_founder;
@@ -162,6 +163,10 @@ impl DevNodes {
             "--peer-listen",
             &node.peer.to_string(),
         ]);
+        // More replicas than nodes would be a problem that nobody can fix here.
+        if is_only_node {
+            command.args(["--replicas", "1"]);
+        }
         if !is_alone {
             command.arg("--secret-file").arg(secret);
         }

@@ -126,7 +126,7 @@ fn read_lines(text: &str, columns: Columns, setting: &Setting<'_>, is_for_worker
                 found.leave(&place, format!("duplicate of an earlier line (task {})", job.id));
             }
             Ok(job) => found.jobs.push(job),
-            Err(why) => found.leave(&place, why),
+            Err(why) => found.leave_job(&place, why),
         }
     }
     found

@@ -67,13 +67,13 @@ pub(super) fn read(text: &str, setting: &Setting<'_>) -> anyhow::Result<ParsedJo
         });
         match exported.and_then(|exported| Ok((job(&exported, setting)?, exported))) {
             Ok((job, _)) if found.jobs.iter().any(|other| other.id == job.id) => {
-                found.leave(&place, "an earlier job has this name");
+                found.leave_job(&place, "an earlier job has this name");
             }
             Ok((job, exported)) => {
                 name_differences(&exported, &mut found);
                 found.jobs.push(job);
             }
-            Err(why) => found.leave(&place, why),
+            Err(why) => found.leave_job(&place, why),
         }
     }
     Ok(found)

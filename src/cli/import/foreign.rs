@@ -127,7 +127,8 @@ impl Foreign {
         if api.prints_curl_commands() {
             // Standard output has nothing but the commands.
             report_remarks(&found);
-            return create(api, &found, &updates, false, format).await;
+            let exit = create(api, &found, &updates, false, format).await?;
+            return Ok(fail_if_jobs_are_left(&found, exit));
         }
 
         let previews = preview(api, &mut found).await?;
@@ -148,7 +149,7 @@ impl Foreign {
         if is_dry_run {
             let exit = create(api, &found, &updates, true, format).await?;
             advise_on_corrections(&found);
-            return Ok(exit);
+            return Ok(fail_if_jobs_are_left(&found, exit));
         }
 
         if let Some(worker_file) = &worker_file {
@@ -171,7 +172,7 @@ impl Foreign {
                 "once the old jobs are off, start the new tasks: xcron task resume {ids}\n"
             ))?;
         }
-        Ok(exit)
+        Ok(fail_if_jobs_are_left(&found, exit))
     }
 
     fn check_flags(&self, api: &Api, scheduler: Scheduler, is_dry_run: bool) -> anyhow::Result<()> {
@@ -332,6 +333,18 @@ fn report_remarks(found: &ParsedJobs) {
     }
 }
 
+/// Returns `exit`, unless that would hide a job without a task.
+fn fail_if_jobs_are_left(found: &ParsedJobs, exit: ExitCode) -> ExitCode {
+    if found.jobs_left == 0 || exit != ExitCode::SUCCESS {
+        return exit;
+    }
+    complain(&format!(
+        "jobs not imported: {}; keep them in the old scheduler, or fix them and repeat this command",
+        found.jobs_left
+    ));
+    Exit::Failed.into()
+}
+
 fn advise_on_corrections(found: &ParsedJobs) {
     if found.has_corrected_lines {
         complain(
@@ -375,7 +388,7 @@ async fn preview(api: &Api, found: &mut ParsedJobs) -> anyhow::Result<Vec<Previe
                 found.jobs.push(job);
             }
             Err(error) if Exit::of_error(&error) == Exit::Usage => {
-                found.leave(&job.file_position, format!("{error:#}"));
+                found.leave_job(&job.file_position, format!("{error:#}"));
             }
             Err(error) => return Err(error),
         }

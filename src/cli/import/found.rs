@@ -83,6 +83,8 @@ pub(super) struct ParsedJobs {
     pub(super) jobs: Vec<Job>,
     /// Place and reason of what is not taken over.
     pub(super) not_imported: Vec<(String, String)>,
+    /// How many of `not_imported` are whole jobs.
+    pub(super) jobs_left: usize,
     /// Place and text of what the user should know of jobs that are taken over.
     pub(super) notes: Vec<(String, String)>,
     /// Whether a note has a corrected line, which the user should copy into the crontab.
@@ -95,6 +97,12 @@ pub(super) struct ParsedJobs {
 impl ParsedJobs {
     pub(super) fn leave(&mut self, place: &str, why: impl Into<String>) {
         self.not_imported.push((place.to_owned(), why.into()));
+    }
+
+    /// Like [`Self::leave`], for a job that gets no task. The import then fails.
+    pub(super) fn leave_job(&mut self, place: &str, why: impl Into<String>) {
+        self.jobs_left += 1;
+        self.leave(place, why);
     }
 
     pub(super) fn note(&mut self, place: &str, text: impl Into<String>) {

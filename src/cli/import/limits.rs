@@ -10,7 +10,6 @@ use xcron_core::export::{FlowLine, MoveLine, QuotaLine};
 use xcron_core::quota::FullQuota;
 use xcron_types::flows::{Flow, FlowLimits, FlowWriteQuery, PauseFlow};
 use xcron_types::json::Timestamp;
-use xcron_types::limits::FLOW_NAME_BYTES_MAX;
 use xcron_types::namespaces::SetQuota;
 use xcron_types::operations::{BulkRequest, BulkUpdate};
 use xcron_types::problem::Problem;
@@ -72,7 +71,7 @@ async fn pause_flow(client: &Client, flow: &FlowLine, note: &str) -> anyhow::Res
     let pause = PauseFlow {
         note: Some(note.to_owned()),
     };
-    let request = client.pause_flow(&flow.name, &pause).query(&allow_long_name(flow));
+    let request = client.pause_flow(&flow.name, &pause).query(&IMPORTED);
     send_or_abort(flow, request).await?;
     Ok(())
 }
@@ -83,7 +82,7 @@ async fn write_flow_limits(client: &Client, flow: &FlowLine, owner: Option<&str>
         rate: flow.rate.clone(),
         concurrency: flow.concurrency.map(|count| u64::from(count).into()),
     };
-    let mut request = client.put_flow(&flow.name, &limits).query(&allow_long_name(flow));
+    let mut request = client.put_flow(&flow.name, &limits).query(&IMPORTED);
     if let Some(owner) = owner {
         request = request.param("owner", owner);
     }
@@ -91,15 +90,8 @@ async fn write_flow_limits(client: &Client, flow: &FlowLine, owner: Option<&str>
     Ok(())
 }
 
-/// Builds the query that makes the node accept the flow's name even if it is over today's length limit. A stored flow,
-/// and so an export, can have such a name.
-fn allow_long_name(flow: &FlowLine) -> FlowWriteQuery {
-    // The node ignores this parameter if the token is limited to one namespace.
-    let is_too_long = flow.name.len() > FLOW_NAME_BYTES_MAX;
-    FlowWriteQuery {
-        imported: is_too_long.then_some(true),
-    }
-}
+/// The query that makes the node accept each name that a stored flow can have, even before its tasks are imported.
+const IMPORTED: FlowWriteQuery = FlowWriteQuery { imported: Some(true) };
 
 /// Sends a request in the flow's namespace. A refusal is an error that ends the import.
 async fn send_or_abort(flow: &FlowLine, request: Request<Flow>) -> anyhow::Result<Flow> {

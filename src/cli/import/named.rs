@@ -2,11 +2,12 @@
 
 use crate::import::limits::Outcome;
 use crate::import::requests::send;
-use crate::resource;
+use crate::resource::{self, ResourceMetadata};
 use xcron_client::Client;
 use xcron_core::directory::Edit;
 use xcron_core::directory::resource::ResourceKind;
 use xcron_core::export::NamedLine;
+use xcron_types::alerts::FALLBACK_RULE;
 use xcron_types::json::RawJson;
 use xcron_types::problem::Problem;
 
@@ -40,6 +41,16 @@ async fn create(client: &Client, named: &Named) -> anyhow::Result<Outcome> {
         put = put.param("owner", owner);
     }
     let response = send(put).await?;
+
+    // A namespace's first channel gets a fallback rule, but the export has the rules that are wanted.
+    if let Ok(created) = &response
+        && !serde_json::from_str::<ResourceMetadata>(created.as_str())?
+            .used_by
+            .is_empty()
+    {
+        let removal = client.delete_alert(FALLBACK_RULE).param("namespace", &line.namespace);
+        return Ok(Outcome::of_write(send(removal).await?));
+    }
     Ok(Outcome::of_write(response))
 }
 

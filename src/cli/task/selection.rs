@@ -146,6 +146,12 @@ pub(super) fn fail_if_unfinished(operation: &Operation) -> anyhow::Result<()> {
         let reason = operation.reason.as_deref().unwrap_or_default();
         bail!("the operation ended early ({}): {reason}", operation.status);
     }
+    if operation.refused > 0 {
+        bail!(
+            "the operation has left out {}; fix the cause, and select only those again",
+            counted(operation.refused, "task")
+        );
+    }
     Ok(())
 }
 

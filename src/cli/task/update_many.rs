@@ -12,7 +12,6 @@ use crate::task::selection::{
 };
 use xcron_types::operations::{BulkRequest, BulkUpdate};
 use xcron_types::tasks::Filter;
-use xcron_types::text::counted;
 
 #[derive(Debug, clap::Args)]
 #[command(after_help = "It is safe to repeat the command, which then moves the tasks that are left.")]
@@ -43,7 +42,7 @@ struct UpdateFlags {
     /// All tasks whose callback has this scheme, host and port
     #[arg(long, value_name = "URL")]
     target: Option<String>,
-    /// All tasks of this owner; without this option, tasks that have an owner are left out
+    /// All tasks of this owner; without this option, tasks that have an owner are refused
     #[arg(long, value_name = "NAME")]
     owner: Option<String>,
     /// Allow stored secret headers to go to another host; needs the scope `admin`
@@ -123,13 +122,6 @@ impl UpdateFlags {
         print_notes(ended.notes.iter().filter(|note| !shown_notes.contains(note)));
         print_result(show, &ended)?;
 
-        fail_if_unfinished(&ended)?;
-        if ended.refused > 0 {
-            bail!(
-                "{} could not be changed; fix the cause, and repeat the command",
-                counted(ended.refused, "task")
-            );
-        }
-        Ok(())
+        fail_if_unfinished(&ended)
     }
 }

@@ -26,8 +26,8 @@ use xcron_types::id::{GroupCount, GroupId, NodeHex, NodeId};
 
 pub(super) use causes::{Bottlenecks, first_node_short_of_cpu};
 pub(super) use problems::of as problems_of;
-pub use warnings::fewer_replicas;
 pub(super) use warnings::removal_warning;
+pub use warnings::{drain_obstacle, fewer_replicas};
 pub use xcron_types::cluster::{ClusterStatus, GroupStatus, NodeStatus};
 
 const MESSAGE_V1: u8 = 1;

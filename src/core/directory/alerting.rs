@@ -7,6 +7,7 @@ use crate::features::alerts::rule::Rule;
 use crate::flow::parts_of;
 use crate::share::has_room;
 use xcron_schedule::{BusinessDays, Calendar, TooManyVersions};
+use xcron_types::id::TaskId;
 use xcron_types::limits::{
     ALERTING_BYTES_MAX, ALERTING_BYTES_PER_NAMESPACE_MAX, ALERTING_ENTRIES_MAX, ALERTING_ENTRIES_PER_NAMESPACE_MAX,
 };
@@ -135,6 +136,23 @@ impl Directory {
     /// The alert rules of a namespace, by name.
     pub fn rules_of<'d>(&'d self, namespace: &str) -> impl Iterator<Item = (&'d str, &'d Rule)> + use<'d> {
         self.resources_of(namespace)
+    }
+
+    /// The alert rules that apply to the task with this id and these labels, by name.
+    pub fn rules_of_task(&self, id: &TaskId, labels: &[(String, String)]) -> Vec<(&str, &Rule)> {
+        let rules = self.rules_of(id.namespace());
+        let matching: Vec<_> = rules.filter(|(_, rule)| rule.matches(id.id(), labels)).collect();
+
+        let is_overridden = |rule: &Rule| {
+            let mut others = matching.iter();
+            rule.when.is_fallback
+                && others.any(|(_, other)| other.when.overrides_fallback(&other.channels, &rule.channels))
+        };
+        matching
+            .iter()
+            .copied()
+            .filter(|(_, rule)| !is_overridden(rule))
+            .collect()
     }
 
     /// The calendars of a namespace, by name.

@@ -46,6 +46,7 @@ pub fn read_rule(given: AlertDefinition, now_ms: u64) -> Result<Rule, Invalid> {
     // stores outside its own `when`.
     if let Some(when) = &given.when {
         set_options(&mut rule, when);
+        rule.when.is_fallback = when.fallback;
     }
     Ok(rule)
 }
@@ -79,15 +80,16 @@ fn set_options(rule: &mut Rule, when: &AlertConditions) {
     }
 }
 
-/// Returns a rule's `when` without `cluster` and `incidents`, which are options rather than conditions on tasks.
+/// Returns a rule's `when` without `cluster`, `incidents` and `fallback`, which are options rather than conditions.
 ///
 /// If `when` is omitted or has only those options, the rule reports failed and lost runs. An explicitly empty `when`
 /// stays empty, so that validation rejects it.
 fn task_conditions_or_default(when: Option<AlertConditions>) -> AlertConditions {
     let mut conditions = when.unwrap_or_default();
-    let has_options = conditions.cluster.is_some() || conditions.incidents.is_some();
+    let has_options = conditions.cluster.is_some() || conditions.incidents.is_some() || conditions.fallback;
     conditions.cluster = None;
     conditions.incidents = None;
+    conditions.fallback = false;
 
     let has_only_options = has_options && conditions == AlertConditions::default();
     if when.is_none() || has_only_options {
@@ -112,6 +114,7 @@ pub(crate) fn show_rule(rule: &Rule) -> AlertDefinition {
     when.cluster = rule.option(RuleOption::Cluster);
     when.incidents = rule.option(RuleOption::Incidents);
     when.ignore = rule.ignores_tasks();
+    when.fallback = rule.when.is_fallback;
 
     // `rule.labels` also stores the rule's options, which `task_labels` leaves out.
     let labels = rule.task_labels().map(|(name, value)| (name.clone(), value.clone()));
@@ -172,6 +175,7 @@ fn read_conditions(given: AlertConditions) -> Result<Conditions, Invalid> {
         late_ms: read_threshold_ms("when.late", given.late)?,
         running_longer_than_ms: read_threshold_ms("when.running_longer_than", given.running_longer_than)?,
         no_success_for_ms: read_threshold_ms("when.no_success_for", given.no_success_for)?,
+        is_fallback: false,
     })
 }
 

@@ -127,6 +127,12 @@ fn condition_fields(visit: &Visit) -> Vec<Field> {
         Field::new("skipped", Kind::Flag, visit.t("A run is skipped")).json_path("when.skipped"),
         cluster_problem_field(visit),
         incidents_field(visit),
+        Field::new(
+            "fallback",
+            Kind::Flag,
+            visit.t("Only if no other rule reports it there"),
+        )
+        .json_path("when.fallback"),
     ]
 }
 

@@ -13,7 +13,7 @@ use xcron_cluster::raft::Group;
 use xcron_core::apply::{TimerKind, View};
 use xcron_core::burst::{Capacity, Counted, WhichBurst, pick};
 use xcron_core::directory::Directory;
-use xcron_core::flow::{Pace, governing_flow_keys, parts_of, target_of_flow};
+use xcron_core::flow::{Pace, parts_of, target_of_flow};
 use xcron_core::forecast::share_below;
 use xcron_storage::store::{Due, StoreError};
 use xcron_types::forecast::Burst;
@@ -354,14 +354,14 @@ impl Sample {
     /// Corrects `capacity` by the batch size of the sampled tasks, and by all flow limits that apply to them.
     fn refine_capacity(&self, capacity: &mut Capacity, directory: &Directory) -> Result<(), StoreError> {
         capacity.batch_max = self.batch_max()?;
-        if let Some(keys) = self.governing_flow_keys()? {
+        if let Some(keys) = self.governing_flow_keys(directory)? {
             capacity.pace = common_pace(directory, &keys);
         }
         Ok(())
     }
 
     /// The flows whose limits apply to the first sampled task.
-    fn governing_flow_keys(&self) -> Result<Option<Vec<String>>, StoreError> {
+    fn governing_flow_keys(&self, directory: &Directory) -> Result<Option<Vec<String>>, StoreError> {
         let Some([(group, key), _]) = &self.first_and_last_task else {
             return Ok(None);
         };
@@ -370,7 +370,11 @@ impl Sample {
         };
 
         let flow = task.definition.flow.as_deref();
-        Ok(Some(governing_flow_keys(&task.id, flow, &task.definition.callback.url)))
+        Ok(Some(directory.governing_flow_keys(
+            &task.id,
+            flow,
+            &task.definition.callback.url,
+        )))
     }
 
     /// Estimates the number of runs per request, assuming that the first and last sampled tasks are typical. Returns 1

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::sync::Arc;
 
+use crate::dispatch::attempt_report::NextStep;
 use crate::dispatch::batch::WaitingRun;
 use crate::dispatch::{Dispatcher, Queued};
 use crate::keys::{FlowKey, HostKey};
@@ -101,18 +102,51 @@ impl Dispatcher {
         }
         runs.retain(|queued| !deleted_runs.contains(&queued.run));
 
-        self.enqueue_and_start(group.id(), &runs, &flows, now_ms);
+        let held_runs = self.take_held_runs(group, &mut runs, &flows)?;
+        self.enqueue_and_start(group.id(), &runs, &held_runs, &flows, now_ms);
         Ok(())
+    }
+
+    /// Removes the runs of named flows whose target is paused from `runs`, and returns them.
+    fn take_held_runs(
+        &self,
+        group: &Group,
+        runs: &mut Vec<WaitingRun>,
+        flows: &BTreeMap<FlowKey, FlowFacts>,
+    ) -> Result<Vec<Queued>, StoreError> {
+        let mut held_runs = Vec::new();
+        for (flow, facts) in flows {
+            // The queue of a timer's flow obeys its target's pause by itself.
+            let is_named = facts.owner.host != *flow && facts.parent_flow.is_none();
+            let may_be_held = is_named
+                && (self.known_directory()).is_some_and(|known| known.has_paused_target(&facts.owner.namespace));
+            if !may_be_held {
+                continue;
+            }
+
+            for queued in runs
+                .extract_if(.., |queued| queued.run.flow() == *flow)
+                .collect::<Vec<_>>()
+            {
+                if self.read_is_held_by_target(group, queued.run)? {
+                    held_runs.push(queued.run);
+                } else {
+                    runs.push(queued);
+                }
+            }
+        }
+        Ok(held_runs)
     }
 
     /// Adds one Raft group's `runs` to the queues of their `flows`, and starts as many as the limits allow.
     ///
     /// The group's window holds its timers in memory, and has room for only so many flows per namespace. The runs of
-    /// further flows either start at once or are evicted, to be reloaded from disk later.
+    /// further flows either start at once or are evicted, to be reloaded from disk later. `held_runs` join no queue.
     fn enqueue_and_start(
         &self,
         group: GroupId,
         runs: &[WaitingRun],
+        held_runs: &[Queued],
         flows: &BTreeMap<FlowKey, FlowFacts>,
         now_ms: u64,
     ) {
@@ -122,6 +156,13 @@ impl Dispatcher {
         // Queue the runs of all flows, even those without room, so that each gets the chance to start at once.
         self.push_to_queues(runs, flows);
         self.start_allowed();
+
+        for run in held_runs {
+            match flows_without_room.iter().find(|(flow, _)| *flow == run.flow()) {
+                Some((_, namespace)) => drop_until_reloaded(window, run, namespace, now_ms),
+                None => window.released(&run.ticket(), run.window_instruction(NextStep::Requeue, now_ms), now_ms),
+            }
+        }
 
         // If a flow has no room, evict those of its runs that did not start just now.
         for (flow, namespace) in flows_without_room {

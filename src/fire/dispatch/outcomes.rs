@@ -60,7 +60,7 @@ impl Queued {
     /// Tells when this run's task should be due again, in the form that the window (the in-memory timer queue) takes.
     ///
     /// A [`NextStep`] may just say "try again". The resulting [`Next`] has the exact time, and the timer to insert.
-    fn window_instruction(&self, next_step: NextStep, now_ms: u64) -> Next {
+    pub(super) fn window_instruction(&self, next_step: NextStep, now_ms: u64) -> Next {
         // A timer stores the key of its flow in the field `target`.
         let target = self.flow();
         let kind = self.timer_kind_for_next_try();

@@ -65,7 +65,7 @@ impl Dispatcher {
         was_prefetched: bool,
     ) -> Result<Box<LoadedTask>, Requeue> {
         let was_edited_between_reads = stored.revision != state.revision;
-        if was_edited_between_reads {
+        if was_edited_between_reads || self.is_held_by_target(run, &stored) {
             return Err(Requeue);
         }
 

@@ -10,13 +10,14 @@ use crate::http::call::{timed_out, within};
 use crate::http::error::read_error;
 use crate::http::{ApiError, Json, Operation, Path, READS, Routes};
 use crate::v1::directory::{ResourceCaller, ResourceRequest};
-use crate::v1::merge_patch;
 use crate::v1::resource::{self, ApiResource, Name};
+use crate::v1::{fallback_rule, merge_patch};
 use xcron_core::directory::resource::Resource;
 use xcron_core::features::alerts::channel::{notification, without_reply};
+use xcron_core::features::alerts::coverage::has_incident_channel;
 use xcron_core::features::alerts::incidents::may_name_other_namespace;
 use xcron_core::features::alerts::rows::KeptMessage;
-use xcron_core::features::alerts::rule::{Rule, RuleOption};
+use xcron_core::features::alerts::rule::{Conditions, Rule, RuleOption};
 use xcron_types::alerts::{Alert, AlertDefinition, AlertMessageList, ListedMessage};
 use xcron_types::id::DEFAULT;
 use xcron_types::json::{Invalid, Timestamp, malformed};
@@ -173,7 +174,7 @@ fn redact(stored: &mut KeptMessage, redaction: Redaction) {
 }
 
 /// Sends the changed alert rules to every Raft group, and returns the groups that did not confirm.
-async fn send_to_all_groups(request: &ResourceRequest) -> Result<Vec<u16>, ApiError> {
+pub(super) async fn send_to_all_groups(request: &ResourceRequest) -> Result<Vec<u16>, ApiError> {
     let api = &request.api;
     let spreading = async {
         let directory = api.directory.newest().await.ok()?;
@@ -221,6 +222,43 @@ fn keep_cluster_excluded(rule: &mut Rule, old: &Rule) -> Result<(), Invalid> {
     Ok(())
 }
 
+/// Refuses a replacement that adds a condition and omits `failed`, because its author rarely means to end failure alerts.
+fn refuse_condition_in_place_of_failures(rule: &Rule, old: &Conditions) -> Result<(), Invalid> {
+    let new = &rule.when;
+    let adds_condition = (new.skipped && !old.skipped)
+        || (new.late_ms.is_some() && old.late_ms.is_none())
+        || (new.running_longer_than_ms.is_some() && old.running_longer_than_ms.is_none())
+        || (new.no_success_for_ms.is_some() && old.no_success_for_ms.is_none());
+
+    if adds_condition && old.failed_after.is_some() && new.failed_after.is_none() {
+        return Err(malformed(
+            "this write adds a condition, but the rule would stop reporting failures: keep `when.failed`, or remove it \
+             in a write of its own",
+        ));
+    }
+    Ok(())
+}
+
+/// Refuses a rule that newly asks for the cluster's problems, if none of its channels would get them.
+fn refuse_cluster_without_incidents(rule: &Rule, request: &ResourceRequest) -> Result<(), Invalid> {
+    let directory = &request.directory;
+    let namespace = request.caller.namespace.as_str();
+    let is_mute = |rule: &Rule| {
+        rule.option(RuleOption::Cluster) == Some(true) && !has_incident_channel(directory, namespace, rule)
+    };
+    // An unknown channel has an error of its own.
+    let has_known_channel =
+        (directory.channels_of(namespace)).any(|(name, _)| rule.channels.iter().any(|own| own == name));
+
+    if has_known_channel && is_mute(rule) && !request.stored_resource::<Rule>().is_ok_and(is_mute) {
+        return Err(malformed(
+            "the cluster's problems are sent as incidents, which no channel of this rule gets: set `when.incidents` \
+             (--incidents), or remove `when.cluster`",
+        ));
+    }
+    Ok(())
+}
+
 impl ApiResource for Rule {
     const NAME: &'static str = "The alert rule's name: 1 to 64 letters, digits and `._:-`.";
     const EXAMPLE: &'static str = "billing-failures";
@@ -255,7 +293,14 @@ impl ApiResource for Rule {
             && let Ok(old) = request.stored_resource()
         {
             keep_cluster_excluded(&mut rule, old)?;
+        } else if let Ok(old) = request.stored_resource::<Self>() {
+            refuse_condition_in_place_of_failures(&rule, &old.when)?;
         }
+
+        if rule.when.is_fallback && !request.api.directory.is_upgraded() {
+            return Err(malformed("`when.fallback` needs this release on all nodes"));
+        }
+        refuse_cluster_without_incidents(&rule, request)?;
         Ok(rule)
     }
 
@@ -271,6 +316,7 @@ impl ApiResource for Rule {
     }
 
     async fn after_write(&self, request: &ResourceRequest, response: &mut Alert) -> Result<(), ApiError> {
+        fallback_rule::delete_if_replaced(request, self).await?;
         response.unconfirmed_groups = send_to_all_groups(request).await?;
         Ok(())
     }

@@ -11,8 +11,8 @@ use crate::auth::url_visibility::UrlVisibility;
 use crate::http::call::{random_key, within};
 use crate::http::{ApiError, Json, JsonBytes, Operation, Path, Routes, WithExtension};
 use crate::v1::directory::{ResourceCaller, ResourceRequest};
-use crate::v1::merge_patch;
 use crate::v1::resource::{self, ApiResource, Name};
+use crate::v1::{fallback_rule, merge_patch};
 use crate::{ApiState, Shared};
 use xcron_core::directory::resource::Resource;
 use xcron_core::features::alerts::channel::{self, NotSent, Sent};
@@ -23,7 +23,7 @@ use xcron_core::form::channel::read;
 use xcron_core::form::side_effects::NEW_CHANNEL_SECRET;
 use xcron_outbound::channels::Messenger;
 use xcron_storage::header_keys::HeaderKeys;
-use xcron_types::alerts::{Channel, ChannelDefinition, ChannelFailure, ChannelTest};
+use xcron_types::alerts::{Channel, ChannelDefinition, ChannelFailure, ChannelTest, FALLBACK_RULE};
 use xcron_types::id::{FireId, Namespace, TaskKey};
 use xcron_types::json::{Invalid, Timestamp};
 use xcron_types::problem::Code;
@@ -64,8 +64,8 @@ static GET: Operation = Operation {
 static PUT: Operation = Operation {
     id: "putChannel",
     summary: "Create or replace a channel",
-    description: "`***` keeps a stored secret, but only for the same `kind`, scheme, host and port. Nothing is sent until the channel \
-                  is tested or a rule names it.",
+    description: "`***` keeps a stored secret, but only for the same `kind`, scheme, host and port. A namespace's first channel gets \
+                  the alert rule `fallback`, so that it hears of failed and overdue work.",
     scope: Some(Scope::Operate),
     problems: &[&[Code::BadUrl, Code::NameTaken, Code::Unknown]],
     examples: &[
@@ -232,6 +232,25 @@ impl ApiResource for channel::Channel {
     async fn add_dry_run_effects(&self, request: &ResourceRequest, response: &mut Channel) -> Result<(), ApiError> {
         response.changed = Some(decrypted(request, request.stored_resource().ok()) != decrypted(request, Some(self)));
         Ok(())
+    }
+
+    async fn after_write(&self, request: &ResourceRequest, response: &mut Channel) -> Result<(), ApiError> {
+        if fallback_rule::create_for_channel(request).await? {
+            response.used_by.push(FALLBACK_RULE.to_owned());
+        }
+        Ok(())
+    }
+
+    async fn delete(request: &ResourceRequest) -> Result<Vec<u16>, ApiError> {
+        let removal = Self::remove(request.resource_key());
+        if fallback_rule::release_channel(request).await? {
+            let (api, caller) = (request.api.clone(), request.caller.clone());
+            let updated = ResourceRequest::for_write(api, caller, request.name.clone()).await?;
+            updated.edit(removal).await?;
+        } else {
+            request.edit(removal).await?;
+        }
+        Ok(Vec::new())
     }
 
     fn own_notes(&self, request: &ResourceRequest) -> Vec<String> {

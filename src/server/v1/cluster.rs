@@ -5,12 +5,12 @@ use axum::extract::State;
 use crate::http::{Accepted, ApiError, Context, Json, JsonBytes, Operation, Path, PathParameter, QueryFirst, Routes};
 use crate::v1::directory::edit;
 use crate::{ApiState, Shared};
-use xcron_cluster::admin::status::fewer_replicas;
+use xcron_cluster::admin::status::{drain_obstacle, fewer_replicas};
 use xcron_cluster::admin::{DrainError, Removable, RemoveError};
 use xcron_core::directory::Edit;
 use xcron_types::cluster::{
-    Activity, ClockAccepted, ClusterProblem, ClusterSettings, ClusterStatus, NodeDraining, NodeRemoved, Replicas,
-    SetReplicas, StatusQuery, Verification, VerifyQuery,
+    Activity, ClockAccepted, ClusterProblem, ClusterSettings, ClusterStatus, DrainQuery, NodeDraining, NodeRemoved,
+    Replicas, SetReplicas, StatusQuery, Verification, VerifyQuery,
 };
 use xcron_types::json::{self, must_be};
 use xcron_types::limits::REPLICAS_MAX;
@@ -179,12 +179,21 @@ static DRAIN: Operation = Operation {
 async fn drain(
     State(api): Shared,
     Path(NodeInPath(segment)): Path<NodeInPath>,
+    QueryFirst(query): QueryFirst<DrainQuery>,
 ) -> Result<Accepted<NodeDraining>, ApiError> {
     let node = segment.strip_suffix(":drain").ok_or_else(|| {
         let message = format!("unknown node action {segment:?}; expected {{id}}:drain");
         ApiError::new(Code::NotFound, message)
     })?;
     let node = node_id(&api, node, true).await?;
+
+    // The status writes each id with 16 digits.
+    let full_id = format!("{:0>16}", node.to_lowercase());
+    if query.allow_fewer_replicas != Some(true)
+        && let Some(obstacle) = drain_obstacle(&api.cluster.status().await, &full_id)
+    {
+        return Err(ApiError::new(Code::NodeAlone, obstacle));
+    }
 
     let mut notes = Vec::new();
     if api.directory.known().unwrap_or_default().is_followed_through(&node) {

@@ -16,7 +16,7 @@ use xcron_cluster::router::{Consistency, EndedFire};
 use xcron_core::access::Scope;
 use xcron_core::explain::{explain, explain_due, opening_dues, schedule};
 use xcron_core::features::calendars::running_out_warning;
-use xcron_core::flow::{governing_flow_keys, parts_of, timers_flow_of};
+use xcron_core::flow::{parts_of, timers_flow_of};
 use xcron_core::form;
 use xcron_core::intent::first_due_of_new;
 use xcron_core::reason::Reason;
@@ -198,8 +198,8 @@ pub(super) async fn explanation(
 /// Explains a hold on all runs, or the limits of the task's flow and namespace.
 fn limits(api: &ApiState, view: &TaskView, language: Language) -> Option<String> {
     let definition = &view.task.definition;
-    let keys = governing_flow_keys(&view.task.id, definition.flow.as_deref(), &definition.callback.url);
     let directory = api.directory.known()?;
+    let keys = directory.governing_flow_keys(&view.task.id, definition.flow.as_deref(), &definition.callback.url);
     if directory.holds_firing() {
         let told = language.t("All runs in the cluster are on hold until an operator resumes them.");
         return Some(told.into());
@@ -243,8 +243,7 @@ async fn adaptive_limit(api: &ApiState, view: &TaskView, language: Language) -> 
 /// Names the alert rules that match the task.
 fn alert_rules(api: &ApiState, view: &TaskView, language: Language) -> Option<String> {
     let (directory, task) = (api.directory.known()?, &view.task);
-    let rules = directory.rules_of(task.id.namespace());
-    let matching = rules.filter(|(_, rule)| rule.matches(task.id.id(), &task.definition.labels));
+    let matching = directory.rules_of_task(&task.id, &task.definition.labels).into_iter();
     let names = matching.map(|(name, rule)| format!("{name} ({})", rule.channels.join(", ")));
     let names = names.reduce(|names, name| format!("{names}, {name}"))?;
     Some(

@@ -7,14 +7,16 @@ use axum::extract::State;
 
 use crate::Shared;
 use crate::auth::audit::Change;
+use crate::http::call::{timed_out, within};
 use crate::http::{ApiError, Json, JsonBytes, Operation, Path, PathParameter, QueryFirst, Routes, WithExtension};
 use crate::v1::directory::{ResourceCaller, ResourceRequest, known};
+use crate::v1::list::Matching;
 use crate::v1::merge_patch::{self, MergePatch};
 use crate::v1::resource::List;
 use xcron_core::activity::{self, FLOW_RATE_SECS};
 use xcron_core::directory::resource::Resource;
 use xcron_core::directory::{Directory, Edit};
-use xcron_core::flow::{self, flow_key, is_timers_flow, parts_of};
+use xcron_core::flow::{self, Pace, flow_key, is_timers_flow, looks_like_host, parts_of};
 use xcron_core::form::side_effects;
 use xcron_core::target::bare_target;
 use xcron_types::flows::{Flow, FlowActivity, FlowLimits, FlowListQuery, FlowPause, FlowWriteQuery, PauseFlow};
@@ -23,7 +25,7 @@ use xcron_types::json::{Timestamp, must_be};
 use xcron_types::limits::{FLOW_NAME_BYTES_MAX, NOTE_CHARS_MAX};
 use xcron_types::problem::Code;
 use xcron_types::resources::ResourceQuery;
-use xcron_types::tasks::EmptyRequest;
+use xcron_types::tasks::{EmptyRequest, Filter};
 use xcron_types::tokens::Scope;
 
 type WriteResult = Result<WithExtension<Json<Flow>, Change>, ApiError>;
@@ -180,7 +182,8 @@ async fn set_limits(
 static PAUSE: Operation = Operation {
     id: "pauseFlow",
     summary: "Pause a flow",
-    description: "No new callbacks start. Nothing is skipped: due runs wait until the flow is resumed.",
+    description: "No new callbacks start; for a target, also those of named flows. Nothing is skipped: due runs wait until the \
+                  flow is resumed.",
     scope: Some(Scope::Operate),
     problems: &[EDITS],
     examples: &[r#"{"note":"receiver maintenance"}"#],
@@ -236,16 +239,56 @@ async fn edit(
         let message = format!("the flow's name must be at most {FLOW_NAME_BYTES_MAX} bytes, not {bytes}");
         return Err(ApiError::malformed(message));
     }
-    let (expected, known) = (
-        call.commit_or_dry_run(edit(call.resource_key()), &write).await?,
-        known(&call.api)?,
-    );
+
+    let edit = edit(call.resource_key());
+    let is_new = !call.directory.flows.contains_key(&key);
+    let holds_nothing_back = match &edit {
+        Edit::PaceFlow(_, pace) => *pace == Pace::default(),
+        other => matches!(other, Edit::PauseFlow(_, None)),
+    };
+    if is_new && !holds_nothing_back && query.imported != Some(true) {
+        refuse_bare_host(&call).await?;
+    }
+
+    let (expected, known) = (call.commit_or_dry_run(edit, &write).await?, known(&call.api)?);
     let after = if write.dry_run == Some(true) {
         &expected
     } else {
         &*known
     };
     Ok(Json(public(after, &key)))
+}
+
+/// Refuses a name such as `api.example` unless a task has it as its `flow`, because it would not limit that host.
+async fn refuse_bare_host(call: &ResourceRequest) -> Result<(), ApiError> {
+    let name = &call.name;
+    if !looks_like_host(name) {
+        return Ok(());
+    }
+
+    let is_used = within(call.timeout(), has_task(call)).await;
+    if is_used.ok_or_else(|| timed_out(call.timeout(), "could not read the flow's tasks", "retry"))?? {
+        return Ok(());
+    }
+    Err(ApiError::malformed(format!(
+        "no task has the flow {name:?}: for a target, add its scheme, as in https://{name} or http://{name}; for a \
+         flow of this name, create one of its tasks first"
+    )))
+}
+
+async fn has_task(call: &ResourceRequest) -> Result<bool, ApiError> {
+    let filter = Filter {
+        flow: Some(call.name.clone()),
+        ..Filter::default()
+    };
+    let mut matching = Matching::new(call.caller.namespace.clone(), filter)?;
+    while let Some(tasks) = matching.next(&call.api).await? {
+        if !tasks.is_empty() {
+            return Ok(true);
+        }
+        tokio::task::yield_now().await;
+    }
+    Ok(false)
 }
 
 fn public(directory: &Directory, key: &str) -> Flow {

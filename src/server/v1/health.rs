@@ -134,7 +134,7 @@ impl ReportInputs {
     /// Derives the findings of the health report. `sees_cluster` means that the caller has access to all namespaces.
     #[inline]
     fn into_findings(self, api: &ApiState, sees_cluster: bool) -> Vec<HealthFinding> {
-        let unreadable_parts = self.unreadable_parts(api, sees_cluster);
+        let unreadable_parts = self.unreadable_parts(sees_cluster);
         let directory = &self.directory;
         let status = self.cluster.status();
 
@@ -162,6 +162,7 @@ impl ReportInputs {
         }
 
         // The namespaces' tasks and resources.
+        findings.extend(unreadable_work(api, &self.unfinished_work));
         findings.extend(self.unfinished_work.findings);
         findings.extend(self.calendar_and_channel_findings);
         findings.extend(check_flows(directory, &self.cluster.cached));
@@ -176,7 +177,7 @@ impl ReportInputs {
 
     /// Describes each input that could not be read, in words that complete "Could not read ...".
     #[inline]
-    fn unreadable_parts(&self, api: &ApiState, sees_cluster: bool) -> Vec<String> {
+    fn unreadable_parts(&self, sees_cluster: bool) -> Vec<String> {
         let mut parts = Vec::new();
         if !self.is_directory_loaded {
             parts.push("the alert rules, calendars and flows".to_owned());
@@ -187,14 +188,22 @@ impl ReportInputs {
                 parts.push(format!("the problems of {}", node_label(node_id, sees_cluster)));
             }
         }
-
-        let unread_groups = self.unfinished_work.unknown_groups;
-        if unread_groups > 0 {
-            let total = api.tasks.group_count();
-            parts.push(format!("all unfinished work in {unread_groups} of {total} groups"));
-        }
         parts
     }
+}
+
+/// The finding that some groups' unfinished work is unknown. Its `cause` makes a plain `xcron check` fail.
+fn unreadable_work(api: &ApiState, work: &WorkReport) -> Option<HealthFinding> {
+    let unread_groups = work.unknown_groups;
+    if unread_groups == 0 {
+        return None;
+    }
+
+    let total = api.tasks.group_count();
+    let message = format!("Could not read all unfinished work in {unread_groups} of {total} groups");
+    let mut finding = HealthFinding::new(FindingKind::Unknown, None, message);
+    finding.cause = Some("work".to_owned());
+    Some(finding)
 }
 
 /// The state of the cluster's nodes and Raft groups.

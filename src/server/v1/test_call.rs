@@ -15,7 +15,7 @@ use crate::v1::directory::load_directory;
 use crate::v1::writes::task_id;
 use crate::{ApiState, Shared};
 use xcron_core::directory::Directory;
-use xcron_core::flow::{governing_flow_keys, parts_of};
+use xcron_core::flow::parts_of;
 use xcron_core::form::defaults::Defaults;
 use xcron_core::form::{details, read};
 use xcron_core::op::Skipped;
@@ -423,7 +423,7 @@ fn check_not_paused(directory: &Directory, id: &TaskId, definition: &Definition)
     }
 
     // A flow is a set of tasks that share a queue and limits. More than one flow can apply to a task.
-    let flow_keys = governing_flow_keys(id, definition.flow.as_deref(), &definition.callback.url);
+    let flow_keys = directory.governing_flow_keys(id, definition.flow.as_deref(), &definition.callback.url);
     for key in &flow_keys {
         if directory.flows.get(key).is_some_and(|limits| limits.pause.is_some()) {
             let (_namespace, name) = parts_of(key);

@@ -16,6 +16,16 @@ pub struct StatusQuery {
     pub cached: Option<bool>,
 }
 
+/// The query string of a drain.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct DrainQuery {
+    /// Drain the node although too few nodes are left for its replicas. Defaults to `false`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = false)]
+    pub allow_fewer_replicas: Option<bool>,
+}
+
 /// The status of a cluster, as one node sees it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]

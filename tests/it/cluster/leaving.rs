@@ -80,3 +80,17 @@ async fn a_dead_node_is_removed_and_stays_out_when_it_starts_again() {
         "{ended}"
     );
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drain_is_refused_if_its_replicas_have_nowhere_to_go() {
+    let cluster = Cluster::start(3).await;
+    let api = cluster.apis()[0];
+    let view = cluster.view(0).await.expect("the node responds");
+    let drain = format!(
+        "cluster drain {} --api {api}",
+        view.node_at(cluster.apis()[2]).expect("it is known").id
+    );
+
+    ends(&drain, 4, "nowhere to go");
+    ends(&format!("{drain} --allow-fewer-replicas"), 0, "draining");
+}

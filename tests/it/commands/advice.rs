@@ -73,10 +73,14 @@ async fn touch_prints_the_new_time() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_flow_that_is_named_like_a_host_gets_a_hint() {
+async fn a_flow_that_is_named_like_a_host_is_refused_until_a_task_has_it() {
     let fixture = Fixture::start().await;
 
-    says(&fixture, "flow set api:8443 --rate 1/s", 0, "http://api:8443");
+    says(&fixture, "flow set api:8443 --rate 1/s", 2, "http://api:8443");
+    says(&fixture, "flow pause billing.api", 2, "https://billing.api");
+
+    fixture.create("t", "--flow billing.api");
+    says(&fixture, "flow pause billing.api", 0, "paused");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -21,14 +21,3 @@ async fn the_list_of_failures_mentions_matching_runs_that_are_being_retried() {
     .await;
     assert_eq!(xcron.user.types("runs --failed --label team=other").2, "");
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn setting_a_flow_names_the_limit_that_it_removes() {
-    let xcron = Fixture::start().await;
-    let notes = |flags: &str| xcron.user.types(&format!("flow set billing {flags}")).2;
-
-    assert!(!notes("--rate 5/s").contains("removes"));
-    assert!(notes("--concurrency 2").contains("`rate` (was 5/s)"));
-    assert!(!notes("--concurrency 3").contains("removes"));
-    assert!(notes("--rate 5/s").contains("`concurrency` (was 3)"));
-}

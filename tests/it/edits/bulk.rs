@@ -71,7 +71,7 @@ async fn a_move_names_what_it_leaves_behind() {
 
     let command = format!("task move {old} {}", Sink::start().await.url(""));
     shop.types(&format!("{command} --owner repo --dry-run"), 0, " --rate 5/s`");
-    shop.types(&format!("{command} --yes"), 0, "1 task (clearing): Not changed");
+    shop.types(&format!("{command} --yes"), 1, "1 task (clearing): Not changed");
     shop.types(&format!("{command} --owner repo --yes"), 0, "1 task done");
 }
 
@@ -120,4 +120,15 @@ async fn a_bad_update_is_refused_before_it_starts() {
             reply.text()
         );
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bulk_command_fails_if_a_task_is_refused() {
+    let shop = Shop::open().await;
+    shop.put("job-plain", json!({})).await;
+    let daily = json!({"cron": "0 1 * * *", "timezone": "UTC"});
+    shop.put("job-clearing", json!({"schedule": daily, "period": {"unit": "day"}}))
+        .await;
+
+    shop.types("task run --prefix job- --yes", 1, "1 task done, 1 refused");
 }

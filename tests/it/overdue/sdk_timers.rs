@@ -27,7 +27,7 @@ async fn stuck_timer() -> Setup {
 async fn a_stuck_timer_is_reported_by_its_key() {
     let setup = stuck_timer().await;
     setup.is_told("Timer order:7: being retried").await;
-    setup.types("check", 0, "overdue: order:7");
+    setup.types("check", 1, "overdue: order:7");
     assert!(setup.get("/").await.contains("order:7 is overdue"));
     setup.advance("2h");
     setup.is_told("Timer order:7.").await;

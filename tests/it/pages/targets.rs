@@ -22,11 +22,19 @@ async fn tasks_move_after_a_review() {
 }
 
 #[tokio::test]
-async fn saving_limits_names_the_one_that_is_removed() {
+async fn only_a_form_that_has_shown_a_limit_removes_it() {
     let node = start();
     let browser = &mut client_of(&node);
     submit(browser, "/flows", &[("do", "set"), ("name", "bank"), ("rate", "5/s")]).await;
 
-    let (saved, _) = submit(browser, "/flows", &[("do", "set"), ("name", "bank")]).await;
+    submit(
+        browser,
+        "/flows",
+        &[("do", "set"), ("name", "bank"), ("concurrency", "2")],
+    )
+    .await;
+    shows(browser, "/v1/flows/bank", "5/s").await;
+
+    let (saved, _) = submit(browser, "/flows", &[("do", "set"), ("name", "bank"), ("edit", "bank")]).await;
     assert!(saved.text().contains("removes `rate`"), "{}", saved.text());
 }

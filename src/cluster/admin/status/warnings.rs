@@ -1,4 +1,4 @@
-//! Warnings for changes that reduce the cluster's fault tolerance.
+//! Warnings and refusals for changes that reduce the cluster's fault tolerance.
 
 use xcron_core::plan::odd;
 use xcron_types::cluster::ClusterStatus;
@@ -32,6 +32,22 @@ pub(crate) fn removal_warning(status: &ClusterStatus, removed: &str) -> Option<S
             "too few live nodes ({left}) for {} replicas. Until you add a node, {}",
             status.copies_wanted,
             risk(odd(left.max(1)))
+        )
+    })
+}
+
+/// Says why a drain of the node would cost the groups a voter, if it would.
+pub fn drain_obstacle(status: &ClusterStatus, id: &str) -> Option<String> {
+    status.nodes.iter().find(|node| node.id == id && node.is_eligible())?;
+    let left = status.eligible_nodes() - 1;
+    let missing = status.nodes.iter().filter(|node| node.is_missing()).count();
+    let voters = odd(status.copies_wanted.min(left + 1 + missing));
+
+    (1..voters).contains(&left).then(|| {
+        format!(
+            "its replicas have nowhere to go, because the other live nodes ({left}) are too few for {voters}: add a \
+             node first, or pass `allow_fewer_replicas` (--allow-fewer-replicas), after which {}",
+            risk(odd(left))
         )
     })
 }

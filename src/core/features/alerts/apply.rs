@@ -13,7 +13,7 @@ use crate::features::alerts::conditions::{self, CheckContext, Finding};
 use crate::features::alerts::event;
 use crate::features::alerts::message::{AlertEvent, EventDigest, EventKind, EventRun};
 use crate::features::alerts::rows::{Outbox, OutboxId};
-use crate::features::alerts::rules::GroupRule;
+use crate::features::alerts::rules::{GroupRule, RuleSet};
 use crate::features::calendars::CalendarCopy;
 use crate::history::ApplyRule;
 use crate::op::Reply;
@@ -127,6 +127,7 @@ impl<V: View> Batch<'_, V> {
         let check = OutcomeCheck {
             key,
             outcome,
+            rules: &rules,
             is_sdk_timer_retry,
             // A logged 410 that has ended a recurring task alerts even if a rule waits for several failures.
             is_receiver_gone: self.must_report_http_410(outcome)?,
@@ -188,7 +189,9 @@ impl<V: View> Batch<'_, V> {
             ..*failure
         };
         let text = "This run has succeeded after all. Do not repeat it.";
-        let should_alert = |rule: &GroupRule, state: &TaskState| has_reported_failure(rule, key, state, failure);
+        let rules = self.alert_rules()?;
+        let should_alert =
+            |rule: &GroupRule, state: &TaskState| has_reported_failure(&rules, rule, key, state, failure);
         self.raise_event_with_text(key, &success, EventKind::Recovered, text, should_alert)?;
 
         // If no other failure needs attention, the task's next success must not announce a second recovery.
@@ -206,7 +209,8 @@ impl<V: View> Batch<'_, V> {
         let text =
             "The job went silent, and another receiver has taken it over. Check that its work was not done twice.";
 
-        let should_alert = |rule: &GroupRule, state: &TaskState| reports_failures(rule, key, state);
+        let rules = self.alert_rules()?;
+        let should_alert = |rule: &GroupRule, state: &TaskState| reports_failures(&rules, rule, key, state);
         self.raise_event_with_text(key, silent, EventKind::Failed, text, should_alert)
     }
 
@@ -237,7 +241,9 @@ impl<V: View> Batch<'_, V> {
     /// task must be loaded, or there are no events.
     pub(crate) fn raise_overdue(&mut self, key: TaskKey, text: &str, count: u64, at_ms: u64) -> Result<(), V::Error> {
         let rules = self.alert_rules()?;
-        let selected = self.select_alert_rules(key, &rules.rules, |rule, state| reports_failures(rule, key, state))?;
+        let selected = self.select_alert_rules(key, &rules.rules, |rule, state| {
+            reports_failures(&rules, rule, key, state)
+        })?;
         let Some(SelectedRules { task, rule_ids }) = selected else {
             return Ok(());
         };
@@ -344,7 +350,8 @@ impl<V: View> Batch<'_, V> {
         at_ms: u64,
     ) -> Result<Vec<RuleId>, V::Error> {
         self.load_task_for_alerts(key)?;
-        let selected = self.select_alert_rules(key, rules, |rule, state| rule.matches(key, state))?;
+        let all_rules = self.alert_rules()?;
+        let selected = self.select_alert_rules(key, rules, |rule, state| all_rules.applies(rule, key, state))?;
         let Some(SelectedRules { task, rule_ids }) = selected else {
             // No rule matches, or the task no longer exists.
             return Ok(Vec::new());
@@ -435,11 +442,11 @@ impl<V: View> Batch<'_, V> {
 }
 
 /// Whether `rule` is known to have alerted on `failure`.
-fn has_reported_failure(rule: &GroupRule, key: TaskKey, state: &TaskState, failure: &Outcome) -> bool {
+fn has_reported_failure(rules: &RuleSet, rule: &GroupRule, key: TaskKey, state: &TaskState, failure: &Outcome) -> bool {
     // `state.alerted` lists the rules that have alerted, but a later success may have cleared it. A rule that alerts
     // on every failure must have reported this one, even if it is no longer listed.
     let must_have_reported =
-        rule.when.failed_after == Some(1) && failure.verdict == Verdict::Failed && rule.matches(key, state);
+        rule.when.failed_after == Some(1) && failure.verdict == Verdict::Failed && rules.applies(rule, key, state);
     must_have_reported || state.alerted.by(rule.id).is_some()
 }
 
@@ -482,8 +489,8 @@ fn unfinished_run(key: TaskKey, state: &TaskState, fire: FireKey) -> EventRun {
 }
 
 /// Whether `rule` alerts on this task's failures, however many in a row it waits for.
-fn reports_failures(rule: &GroupRule, key: TaskKey, state: &TaskState) -> bool {
-    rule.when.failed_after.is_some() && rule.matches(key, state)
+fn reports_failures(rules: &RuleSet, rule: &GroupRule, key: TaskKey, state: &TaskState) -> bool {
+    rule.when.failed_after.is_some() && rules.applies(rule, key, state)
 }
 
 /// Builds an alert event about the task as a whole, rather than about one of its runs.

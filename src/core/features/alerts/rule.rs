@@ -41,11 +41,20 @@ pub struct Conditions {
     pub lost: bool,
     /// Whether to alert on overdue work. `None` is the default: alert on it if the rule alerts on failures.
     pub overdue: Option<bool>,
+    /// Whether the rule leaves out the tasks that another rule ignores, or whose failures it sends to the same channels.
+    pub is_fallback: bool,
 }
 
 impl Conditions {
     pub fn reports_overdue(&self) -> bool {
         self.overdue.unwrap_or(self.failed_after.is_some())
+    }
+
+    /// Whether a rule with these conditions and `channels` takes its tasks away from a fallback rule that has
+    /// `fallback_channels`. A rule without channels ignores its tasks.
+    pub fn overrides_fallback(&self, channels: &[String], fallback_channels: &[String]) -> bool {
+        let has_same_channels = fallback_channels.iter().all(|name| channels.contains(name));
+        channels.is_empty() || (self.failed_after.is_some() && has_same_channels && !self.is_fallback)
     }
 }
 
@@ -56,7 +65,8 @@ impl From<Conditions> for StoredConditions {
     fn from(when: Conditions) -> Self {
         let flags = u8::from(when.skipped)
             | u8::from(when.lost) << 1
-            | u8::from(when.reports_overdue() != when.failed_after.is_some()) << 2;
+            | u8::from(when.reports_overdue() != when.failed_after.is_some()) << 2
+            | u8::from(when.is_fallback) << 3;
         (
             when.failed_after,
             flags,
@@ -77,6 +87,7 @@ impl From<StoredConditions> for Conditions {
             no_success_for_ms,
             lost: flags & 2 != 0,
             overdue: (flags & 4 != 0).then_some(failed_after.is_none()),
+            is_fallback: flags & 8 != 0,
         }
     }
 }
@@ -119,7 +130,7 @@ impl Rule {
     }
 
     /// Whether the rule matches every task of its namespace.
-    pub(crate) fn matches_all(&self) -> bool {
+    pub fn matches_all(&self) -> bool {
         self.tasks.is_empty() && self.task_labels().next().is_none()
     }
 
@@ -141,5 +152,24 @@ impl Rule {
         let has = |(name, value): (&String, &String)| labels.iter().any(|label| (&label.0, &label.1) == (name, value));
         let is_listed = || self.tasks.binary_search_by(|task| task.as_str().cmp(id)).is_ok();
         self.task_labels().all(has) && (self.tasks.is_empty() || is_listed())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bytes_of_a_fallback_rule_are_frozen() {
+        let when = Conditions {
+            failed_after: Some(1),
+            lost: true,
+            is_fallback: true,
+            ..Conditions::default()
+        };
+        let bytes = [1, 1, 10, 0, 0, 0];
+
+        assert_eq!(postcard::to_stdvec(&when).expect("it encodes"), bytes);
+        assert_eq!(postcard::from_bytes::<Conditions>(&bytes).ok(), Some(when));
     }
 }

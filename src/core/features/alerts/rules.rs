@@ -67,6 +67,14 @@ impl RuleSet {
         self.rules.iter().filter(move |rule| rule.namespace == namespace)
     }
 
+    /// Whether `rule` matches the task, and does not leave it to another rule.
+    pub fn applies(&self, rule: &GroupRule, key: TaskKey, state: &TaskState) -> bool {
+        let takes_task = |other: &GroupRule| {
+            other.when.overrides_fallback(&other.channels, &rule.channels) && other.matches(key, state)
+        };
+        rule.matches(key, state) && !(rule.when.is_fallback && self.rules.iter().any(takes_task))
+    }
+
     /// The smallest threshold that any rule sets for the time-based `condition`. `None` if no rule uses the condition.
     pub fn shortest_ms(&self, condition: impl Fn(&Conditions) -> Option<u64>) -> Option<u64> {
         self.rules.iter().filter_map(|rule| condition(&rule.when)).min()

@@ -6,7 +6,7 @@ use crate::directory::Directory;
 use crate::features::calendars::waits_for_calendar;
 use crate::features::overdue::item::{Cause, Resumption, UnfinishedWork};
 use crate::features::periods::owed::unfinished_periods;
-use crate::flow::{governing_flow_keys, parts_of};
+use crate::flow::parts_of;
 use crate::retry::RetryPlan;
 use crate::task::{FireKey, Life, LiveFire, Outcome, Phase, Task, TaskState, Trigger};
 use xcron_schedule::steps;
@@ -70,7 +70,7 @@ fn setting_that_blocks_runs(task: Option<&Task>, directory: &Directory) -> Optio
 
     let Task { id, definition, .. } = task?;
     // Several flows can govern one task, and pausing any of them blocks its runs.
-    let flow_keys = governing_flow_keys(id, definition.flow.as_deref(), &definition.callback.url);
+    let flow_keys = directory.governing_flow_keys(id, definition.flow.as_deref(), &definition.callback.url);
     let is_paused = |key: &&String| directory.flows.get(*key).is_some_and(|limits| limits.pause.is_some());
     let paused_key = flow_keys.iter().find(is_paused)?;
     let (_namespace, flow_name) = parts_of(paused_key);

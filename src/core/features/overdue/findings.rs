@@ -276,8 +276,7 @@ impl Assessment<'_> {
 
 /// The names of the alert rules that match a task.
 pub(super) fn matching_rules(directory: &Directory, id: &TaskId, labels: &[(String, String)]) -> Vec<String> {
-    let rules = directory.rules_of(id.namespace());
-    let matching = rules.filter(|(_, rule)| rule.matches(id.id(), labels));
+    let matching = directory.rules_of_task(id, labels).into_iter();
     matching.map(|(name, _)| name.to_owned()).collect()
 }
 

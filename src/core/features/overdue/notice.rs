@@ -56,7 +56,7 @@ impl Assessment<'_> {
     fn rules_to_notify<'r>(&self, key: TaskKey, rules: &'r RuleSet) -> Vec<&'r GroupRule> {
         let all_rules = rules.rules.iter();
         all_rules
-            .filter(|rule| rule.when.reports_overdue() && rule.matches(key, self.state))
+            .filter(|rule| rule.when.reports_overdue() && rules.applies(rule, key, self.state))
             .collect()
     }
 

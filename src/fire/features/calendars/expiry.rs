@@ -54,7 +54,7 @@ impl ExpiryWarnings {
         }
 
         let (namespace, _name) = parts_of(&copy.key);
-        let tasks = matching_tasks(leader, namespace, calendar_version.id, alert_rules.rules).await?;
+        let tasks = matching_tasks(leader, namespace, calendar_version.id, &alert_rules).await?;
         if !tasks.is_empty() {
             leader.propose(warning_op(copy, calendar_version, tasks, now_ms)).await;
         }
@@ -91,16 +91,16 @@ fn warning_op(copy: &CalendarCopy, seen: SeenCalendar, tasks: Vec<TaskKey>, at_m
     }
 }
 
-/// For each of the namespace's alert `rules`, finds the first pending task that uses the calendar and matches the rule.
+/// For each of the namespace's alert rules, finds the first pending task that uses the calendar and matches the rule.
 /// Rules select tasks and not calendars, so a warning about the calendar reaches a rule through such a task.
 async fn matching_tasks(
     leader: &Leader,
     namespace: &str,
     calendar: CalendarId,
-    mut rules: Vec<GroupRule>,
+    all_rules: &RuleSet,
 ) -> Result<Vec<TaskKey>, StoreError> {
     let store = leader.group.store();
-    rules.retain(|rule| rule.namespace == namespace);
+    let mut rules: Vec<&GroupRule> = all_rules.of_namespace(namespace).collect();
 
     let mut tasks = Vec::new();
     // The cursor is an index key. The empty key is the start of the index, and `None` is its end.
@@ -120,7 +120,7 @@ async fn matching_tasks(
 
             // Each rule needs the warning only once, so keep only the rules that are still unmatched.
             let unmatched_before = rules.len();
-            rules.retain(|rule| !rule.matches(key, &state));
+            rules.retain(|rule| !all_rules.applies(rule, key, &state));
             if rules.len() < unmatched_before {
                 tasks.push(key);
             }

@@ -184,7 +184,7 @@ impl Updater {
                 "Not changed, because the next deployment of the owner {owner} would undo it. Edit its files, or select its tasks with `owner` (--owner)."
             );
             self.remark(view, &text);
-            return Ok(None);
+            return Err(malformed(format!("it belongs to the owner {owner}")));
         }
 
         let new = self

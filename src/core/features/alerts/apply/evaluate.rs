@@ -4,7 +4,7 @@
 use crate::apply::{Batch, View};
 use crate::features::alerts::conditions::{self, Finding, UNKNOWN_CREATED_MS};
 use crate::features::alerts::rule::Conditions;
-use crate::features::alerts::rules::GroupRule;
+use crate::features::alerts::rules::{GroupRule, RuleSet};
 use crate::reason::Reason;
 use crate::task::{Outcome, RuleId, Task, TaskState};
 use xcron_types::id::TaskKey;
@@ -100,6 +100,7 @@ fn first_rule_that_may_alert<Condition>(
 pub(super) struct OutcomeCheck<'o> {
     pub(super) key: TaskKey,
     pub(super) outcome: &'o Outcome,
+    pub(super) rules: &'o RuleSet,
     /// Whether the run is an SDK's retry of one of its failed timers.
     pub(super) is_sdk_timer_retry: bool,
     /// Whether the receiver has responded 410 Gone.
@@ -109,7 +110,7 @@ pub(super) struct OutcomeCheck<'o> {
 impl OutcomeCheck<'_> {
     /// Returns what `rule` must report about the outcome, such as a failure or a recovery.
     pub(super) fn met_conditions(&self, rule: &GroupRule, state: &TaskState, task_created_ms: u64) -> Vec<Finding> {
-        let alert_on = if rule.matches(self.key, state) {
+        let alert_on = if self.rules.applies(rule, self.key, state) {
             // The rule's threshold of failures in a row has exceptions: a task's only failure may have to alert at
             // once.
             Conditions {
