@@ -12,8 +12,8 @@ use xcron_types::imports::{UndeleteQuery, Undeleted};
 use xcron_types::json::Duration;
 use xcron_types::v1::{
     BatchItem, BatchResponse, BatchResult, Explanation, Health, KNOWN_FIELDS_HEADER, LATER_FIELDS, PauseRequest,
-    Preview, PreviewRequest, READ_FROM_HEADER, StatusFilter, TaskCounts, TaskDeleted, TaskInfo, TaskPage, TaskPatch,
-    TaskRevision, TaskSpec, TestCallRequest, TestCallResult, TouchRequest,
+    Preview, PreviewRequest, READ_FROM_HEADER, READ_REVISION_HEADER, StatusFilter, TaskCounts, TaskDeleted, TaskInfo,
+    TaskPage, TaskPatch, TaskRevision, TaskSpec, TestCallRequest, TestCallResult, TouchRequest,
 };
 
 /// The calls on the tasks of a client's namespace. Their types are in [`xcron_types::v1`].
@@ -48,6 +48,7 @@ impl Tasks<'_> {
     /// know keep their stored values.
     ///
     /// If `task` was read from this task and has the same schedule, the task keeps its due time and does not run again.
+    /// If the task was edited since that read, the request fails with `outdated`.
     pub fn put(self, id: &str, task: &TaskSpec) -> Request<TaskRevision> {
         let mut task = task.clone();
         // The API takes the id from the path. A conflicting id stays in the body, so that the node rejects the request.
@@ -56,6 +57,7 @@ impl Tasks<'_> {
         let mut request = request.header(KNOWN_FIELDS_HEADER, &LATER_FIELDS.join(","));
         if let Some(source) = &task.read_from.id {
             request = request.header(READ_FROM_HEADER, source);
+            request = request.header(READ_REVISION_HEADER, &task.read_from.revision.to_string());
         }
         request
     }
@@ -185,8 +187,8 @@ impl Request<TaskRevision> {
         self.param("revive", true)
     }
 
-    /// When replacing a task, restarts the countdown of its `after` schedule from now, even if the task is unchanged,
-    /// running or finished. Nodes reject this option on other actions.
+    /// When replacing or updating a task, restarts the countdown of its `after` schedule from now, even if the task is
+    /// unchanged, running or finished. An edit needs it to give a new run to a one-shot that has been sent.
     pub fn restart(self) -> Self {
         self.param("restart", true)
     }

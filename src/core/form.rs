@@ -19,6 +19,7 @@ pub mod replace;
 mod retry;
 pub mod rule;
 pub mod schedule;
+pub mod schedule_patch;
 pub mod secret_subject;
 pub mod show;
 pub mod side_effects;

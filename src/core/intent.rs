@@ -7,7 +7,7 @@ mod rehearse;
 mod reject;
 
 pub use budget::{dues_to_backfill, first_due_of_new, too_many_steps};
-pub use decide::{Decision, Moment, Sends, Undecided, decide_unread, decide_with, is_past, passed};
+pub use decide::{Decision, Moment, Sends, Undecided, decide_unread, decide_with, is_past, may_move_due_timer, passed};
 pub use rehearse::rehearse_over;
 pub use reject::Rejection;
 
@@ -91,14 +91,32 @@ pub enum Intent {
     PurgeLedger,
     /// Undo a delete, with the definition from a backup.
     Undelete(#[serde(with = "as_record")] Definition, CheckedDelete),
+    /// A patch that may give a new run to a one-shot that has been sent.
+    Restarting(Box<Intent>),
 }
 
 impl Intent {
-    /// The intent without a choice for open runs.
+    /// The intent without its options: a choice for open runs, and a restart.
     pub fn bare(&self) -> &Self {
         match self {
-            Self::WithOpenRuns(intent, _) => intent,
+            Self::WithOpenRuns(intent, _) | Self::Restarting(intent) => intent.bare(),
             intent => intent,
+        }
+    }
+
+    fn is_restarting(&self) -> bool {
+        match self {
+            Self::WithOpenRuns(intent, _) => intent.is_restarting(),
+            intent => matches!(intent, Self::Restarting(_)),
+        }
+    }
+
+    /// Whether this is a `PUT` of a definition that was not read from the task.
+    fn is_fresh_definition(&self) -> bool {
+        match self.bare() {
+            Self::Put(..) => true,
+            Self::Arm(_, _, options) => !options.keeps_run(),
+            _ => false,
         }
     }
 

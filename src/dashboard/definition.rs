@@ -102,23 +102,7 @@ impl DefinitionText {
             retry.extend(value_at(&other.0, "retry").and_then(members).unwrap_or_default());
             patch = with_value(&patch, "retry", &object(retry.into_iter().collect()));
         }
-
-        if self.has_fixed_delay()
-            && value_at(&patch, "schedule.every").is_some()
-            && matches!(value_at(&patch, "schedule.fixed_delay"), None | Some("null"))
-        {
-            // The API keeps a fixed delay unless the patch turns it off.
-            let schedule = merge(
-                value_at(&patch, "schedule").unwrap_or_default(),
-                r#"{"fixed_delay":false}"#,
-            );
-            patch = with_value(&patch, "schedule", &schedule);
-        }
         (patch, differences)
-    }
-
-    fn has_fixed_delay(&self) -> bool {
-        value_at(&self.0, "schedule.fixed_delay") == Some("true")
     }
 
     fn is_persistent(&self) -> bool {
@@ -231,14 +215,7 @@ fn patch(path: &str, before: &str, after: &str, differences: &mut Vec<Difference
         patch(&below(path, &name), before, after, differences).map(|patch| (name, patch))
     };
     let changed: Vec<_> = both.into_iter().filter_map(change).collect();
-    // The API replaces a schedule as a whole.
-    (!changed.is_empty()).then(|| {
-        if path == "schedule" {
-            after.to_owned()
-        } else {
-            object(changed)
-        }
-    })
+    (!changed.is_empty()).then(|| object(changed))
 }
 
 fn flags(path: &str, json: &str) -> Option<String> {
@@ -305,12 +282,7 @@ mod tests {
         for (old, new, patch, paths) in [
             ("\n", " ", "{}", ""),
             ("//a/", "//b/", r#"{"callback":{"url":"http://b/"}}"#, "callback.url"),
-            (
-                "5m",
-                "6m",
-                r#"{"schedule":{"after":"6m","jitter":"1s"}}"#,
-                "schedule.after",
-            ),
+            ("5m", "6m", r#"{"schedule":{"after":"6m"}}"#, "schedule.after"),
             (
                 "123,",
                 "124,",

@@ -131,11 +131,7 @@ async fn save(
             after: body(after.as_str()).to_owned(),
         });
         // The form may lack some of the stored values.
-        let mut whole = merge(DefinitionText::of_task(task).as_str(), &patch);
-        if let Some(schedule) = value_at(&patch, "schedule") {
-            // A merged schedule would keep the fields of the old kind, such as `fixed_delay`.
-            whole = with_value(&whole, "schedule", schedule);
-        }
+        let whole = merge(DefinitionText::of_task(task).as_str(), &patch);
         let whole = with_value(
             &merge(&whole, r#"{"callback":{"body":0}}"#),
             "callback.body",

@@ -48,7 +48,8 @@ pub struct ReplaceQuery {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = true)]
     pub revive: Option<bool>,
-    /// Count `schedule.after` from now, even if the task is unchanged, running or finished. Defaults to `false`.
+    /// Count `schedule.after` from now, even if the task is unchanged, running or finished. A task that is written back
+    /// may also have `schedule.at`. Defaults to `false`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = true)]
     pub restart: Option<bool>,
@@ -57,6 +58,17 @@ pub struct ReplaceQuery {
     // This parameter has no example, because it is invalid without `restart`.
     #[schemars(extend("examples" = []))]
     pub max_wait: Option<Duration>,
+}
+
+/// An additional query parameter for updating a task.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct UpdateQuery {
+    /// Allow a new run of a one-shot that was or may have been sent, and count `schedule.after` from now. Defaults to
+    /// `false`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(example = false)]
+    pub restart: Option<bool>,
 }
 
 /// The record of a deleted task, which is kept until the task's id can be reused.

@@ -33,8 +33,8 @@ pub use callback::{
 pub use declare::{ID_PATTERN, NAMESPACE_PATTERN};
 pub use definition::{
     BatchItem, DefinitionSchema, DeleteTask, Delivery, History, HistoryPatch, KNOWN_FIELDS_HEADER, LATER_FIELDS,
-    Misfire, MisfirePatch, MisfirePolicy, NeedsPatch, Overlap, PeriodPolicyPatch, Progress, READ_FROM_HEADER, ReadFrom,
-    TaskPatch, TaskSpec,
+    Misfire, MisfirePatch, MisfirePolicy, NeedsPatch, Overlap, PeriodPolicyPatch, Progress, READ_FROM_HEADER,
+    READ_REVISION_HEADER, ReadFrom, TaskPatch, TaskSpec,
 };
 pub use explanation::{Explanation, FieldChange, Preview, RenderedRequest, ScheduledRun, TaskDiff};
 pub use info::{
@@ -44,6 +44,8 @@ pub use outcome::{FailureResolution, Outcome, ResolvedBy, Trigger};
 pub use period::{PeriodPolicy, PeriodUnit};
 pub use results::{BatchResponse, BatchResult, TaskDeleted, TaskRevision};
 pub use retry::{Retry, RetryPatch, RetryPreset, RetryRule};
-pub use schedule::{CalendarRule, Dialect, Exclusion, OnHoliday, Schedule, ScheduleEntry};
+pub use schedule::{
+    CalendarRule, CalendarRulePatch, Dialect, Exclusion, OnHoliday, Schedule, ScheduleEntry, SchedulePatch,
+};
 pub use status::{Health, StatusFilter, TaskStatus};
 pub use trials::{AttemptError, AttemptResponse, PreviewRequest, TestCallRequest, TestCallResult};

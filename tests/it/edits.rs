@@ -14,7 +14,9 @@ use crate::test_clock::{client_of, start};
 
 mod bulk;
 mod every_state;
+mod random_edits;
 mod resources;
+mod tasks;
 
 struct Shop {
     node: TestNode,
@@ -31,6 +33,14 @@ impl Shop {
 
     async fn send(&self, method: Method, path: &str, body: Value) -> Value {
         call(&mut client_of(&self.node), method, &format!("/v1/{path}"), body).await
+    }
+
+    /// Sends a request that may be refused, and returns the code of its problem, or `None`.
+    async fn refusal(&self, method: Method, path: &str, body: Value) -> Option<String> {
+        let mut client = client_of(&self.node);
+        let reply = client.request(method, &format!("/v1/{path}"), body.to_string()).await;
+        let response: Value = serde_json::from_slice(&reply.expect("a response").body).expect("JSON");
+        response["code"].as_str().map(str::to_owned)
     }
 
     async fn get(&self, path: &str) -> Value {
@@ -90,26 +100,6 @@ async fn a_fresh_definition_restarts_a_countdown_and_says_so() {
             "This write schedules the finished task again, for 2027-01-01 01:30:00 UTC."
         ])
     );
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_patch_and_its_dry_run_name_the_new_zone() {
-    let shop = Shop::open().await;
-    shop.put(
-        "t",
-        json!({"schedule": {"cron": "0 9 * * *", "timezone": "Asia/Shanghai"}}),
-    )
-    .await;
-
-    for path in ["tasks/t?dry_run=true", "tasks/t"] {
-        let written = shop
-            .send(Method::PATCH, path, json!({"schedule": {"cron": "0 10 * * *"}}))
-            .await;
-        assert!(
-            written["notes"].to_string().contains("zone from Asia/Shanghai to UTC"),
-            "{written}"
-        );
-    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -210,10 +210,6 @@ async fn the_command_line_warns_of_what_would_go_unnoticed() {
             "note: no task uses the flow \"typo\" yet; 'xcron flow list' shows those in use\n",
         ),
         ("task update t --timeout 1m", ""),
-        (
-            "task update t --every 1h",
-            "warning: the new schedule has cancelled 1 running job\n",
-        ),
     ] {
         assert_eq!(warnings(line), warning, "{line}");
     }

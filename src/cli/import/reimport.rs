@@ -10,7 +10,7 @@ use crate::import::found::{Job, ParsedJobs, Setting};
 use crate::task::body::patch_between;
 use xcron_core::task::secret::masked;
 use xcron_types::json::{Patch, RawJson};
-use xcron_types::v1::{CallbackPatch, Schedule, TaskDiff, TaskPatch, TaskSpec};
+use xcron_types::v1::{CallbackPatch, Dialect, Schedule, TaskDiff, TaskPatch, TaskSpec};
 
 mod matching;
 
@@ -175,7 +175,7 @@ impl ImportedTask {
         let Some(new_schedule) = self.changed_schedule(job)? else {
             return Ok(());
         };
-        update.patch.schedule = Patch::Set(new_schedule);
+        update.patch.schedule = Patch::Set(new_schedule.into());
 
         let old = &self.definition.schedule;
         let old_cron_and_zone: Vec<&str> = old.cron.iter().chain(&old.timezone).map(String::as_str).collect();
@@ -275,9 +275,13 @@ impl ImportedTask {
             Schedule::default()
         };
         schedule.cron = imported.cron;
-        schedule.timezone = imported.timezone;
-        // A crontab line is always in the default dialect.
-        schedule.dialect = None;
+        for exclusion in schedule.exclude.iter_mut().flatten() {
+            exclusion.timezone.take_if(|zone| zone == self.zone());
+        }
+
+        // A patch keeps what it omits, so name the defaults in which a crontab line is read.
+        schedule.timezone = Some(imported.timezone.unwrap_or_else(|| "UTC".to_owned()));
+        schedule.dialect = stored.dialect.map(|_| Dialect::Linux);
         Ok(Some(schedule))
     }
 }

@@ -16,7 +16,8 @@ use crate::task::schedule::{ScheduleFlags, fixed_hour, keep_stored_ends};
 use xcron_types::json::{Duration, Patch, RawJson, is_default, parse};
 use xcron_types::v1::{
     BatchingPatch, CallbackPatch, Capture, CompletionPatch, Delivery, HistoryPatch, Method, MisfirePatch,
-    MisfirePolicy, NotifyOn, OnResultPatch, Overlap, RetryPreset, Schedule, SuccessIfPatch, TaskPatch, TaskSpec,
+    MisfirePolicy, NotifyOn, OnResultPatch, Overlap, RetryPreset, Schedule, SchedulePatch, SuccessIfPatch, TaskPatch,
+    TaskSpec,
 };
 
 #[derive(Debug, clap::Args)]
@@ -203,17 +204,15 @@ impl DefinitionFlags {
         let mut history = HistoryPatch::default();
         history.max_age = Patch::or_keep(self.history);
 
-        let schedule = self.schedule.schedule();
-        if let Some(schedule) = &schedule {
-            // These calls only refuse an option that is both given and reset. `update/schedule.rs` does the resets.
-            Reset::Calendar.or(resets, schedule.calendar.as_ref())?;
-            Reset::Jitter.or(resets, schedule.jitter)?;
-            Reset::Exclude.or(resets, schedule.exclude.as_ref())?;
-            Reset::Until.or(resets, schedule.end_at)?;
-        }
+        let flags = self.schedule.schedule().unwrap_or_default();
+        let mut schedule = SchedulePatch::from(flags.clone());
+        schedule.calendar = Reset::Calendar.or(resets, flags.calendar.map(Into::into))?;
+        schedule.jitter = Reset::Jitter.or(resets, flags.jitter)?;
+        schedule.exclude = Reset::Exclude.or(resets, flags.exclude)?;
+        schedule.end_at = Reset::Until.or(resets, flags.end_at)?;
 
         let mut patch = TaskPatch::default();
-        patch.schedule = Patch::or_keep(schedule);
+        patch.schedule = Patch::or_keep(given(schedule));
         patch.callback = Patch::or_keep(given(self.callback.patch(resets)?));
         patch.name = Reset::Name.or(resets, self.name)?;
         patch.labels = Reset::Label.or(resets, given(labels))?;

@@ -1,8 +1,10 @@
 //! Updates a task's tracking state when it is edited or its next due time changes. Above all, records the *spent* due
 //! times: those that were skipped or run early, and must not run again.
 
-use crate::op::Op;
+use crate::apply::{Batch, View};
+use crate::op::{Op, Reply};
 use crate::task::{FireKey, TaskState};
+use xcron_types::id::TaskKey;
 use xcron_types::limits::SPENT_DUES_MAX;
 
 /// How long a due time that was skipped or run early is remembered after it has passed. A calendar change can move a
@@ -24,6 +26,21 @@ impl ScheduleSnapshot {
             next_due_ms: state.next_due_ms,
             moved_from_ms: state.moved_from_ms,
         }
+    }
+}
+
+impl<V: View> Batch<'_, V> {
+    /// Applies [`crate::op::tracking::TrackingOp::MarkSpent`].
+    pub(super) fn mark_spent(&mut self, key: TaskKey, revision: u32, dues_ms: &[u64]) -> Result<Reply, V::Error> {
+        let (loaded, _) = self.load_task(key)?;
+        if let Some(state) = loaded.state_at_revision(revision) {
+            state.tracking.edit(|tracked| {
+                // Trimming before the addition keeps all new due times, which the leader expects to find.
+                keep_latest(&mut tracked.spent_due_times, SPENT_DUES_MAX);
+                tracked.spent_due_times.extend(dues_ms);
+            });
+        }
+        Ok(Reply::Changed)
     }
 }
 

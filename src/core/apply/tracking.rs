@@ -130,6 +130,11 @@ impl<V: View> Batch<'_, V> {
                 from_ms: first_skipped_ms,
                 count: skipped_count,
             } => self.postpone_and_skip_due_times(move_request, first_skipped_ms, skipped_count),
+            TrackingOp::MarkSpent {
+                key,
+                revision,
+                ref dues_ms,
+            } => self.mark_spent(key, revision, dues_ms),
             TrackingOp::Reindex { key, revision } => self.reindex_as_recurring(key, revision),
         }
     }

@@ -57,15 +57,6 @@ pub(super) fn is_possible_for(definition: &Definition) -> bool {
     matches!(definition.schedule, Schedule::Every { anchor_ms: None, .. })
 }
 
-/// Keeps the fixed delay when a patch replaces the schedule with another interval, since the client may not know the
-/// field.
-pub(super) fn keep_in_patch(schedule: &mut api::Schedule, patch: &str) {
-    let is_named = crate::form::json::value_at(patch, "schedule.fixed_delay").is_some();
-    if !is_named && schedule.every.is_some() && schedule.anchor.is_none() {
-        schedule.fixed_delay = Some(true);
-    }
-}
-
 fn refuse_if_any_given(options: &[(&str, bool)]) -> Result<(), Invalid> {
     match options.iter().find(|(_, is_given)| *is_given) {
         Some((name, _)) => Err(incompatible_option_error(name, NO_SET_TIMES)),

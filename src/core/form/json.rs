@@ -44,7 +44,7 @@ pub fn integer<'a>(raw: &'a RawValue, field: &str, wanted: &str) -> Result<&'a s
 }
 
 /// The text of the value at a path such as `retry.persistent`, even if it is `null`.
-pub(crate) fn value_at<'j>(object: &'j str, path: &str) -> Option<&'j str> {
+pub fn value_at<'j>(object: &'j str, path: &str) -> Option<&'j str> {
     path.split('.').try_fold(object, |object, name| {
         fields(object.as_bytes()).get(name).map(|raw| raw.get())
     })

@@ -7,7 +7,7 @@ use crate::features::periods::{self, form::PeriodFields, rule::PeriodRule};
 use crate::form::callback::{self, check_name};
 use crate::form::defaults::{self, Defaults};
 use crate::form::range::{duration_within, integer_within};
-use crate::form::{fixed_delay, json, outset, retry, schedule, show, sizes};
+use crate::form::{fixed_delay, json, outset, retry, schedule, schedule_patch, show, sizes};
 use crate::task::{Api, BodyForm, Callback, Definition, HistoryLimit, Misfire, MisfirePolicy, Overlap};
 use crate::template;
 use xcron_types::id::{Namespace, TaskId};
@@ -148,13 +148,16 @@ pub fn check_patch(bytes: &[u8], namespace: &str) -> Result<String, Invalid> {
         namespace,
     )?;
     check_fields::<api::Callback>(&patch.object("callback")?, Some("callback"))?;
+    if patch.get("schedule").is_some_and(json::is_object) {
+        check_fields::<api::Schedule>(&patch.object("schedule")?, Some("schedule"))?;
+    }
     if patch.get("retry").is_some_and(json::is_object) {
         check_fields::<api::Retry>(&patch.object("retry")?, Some("retry"))?;
     }
     Ok(String::from_utf8_lossy(bytes).into_owned())
 }
 
-/// Applies a merge patch (RFC 7396) to a definition. The schedule is replaced as a whole. Also returns whether the patch has one. Secret
+/// Applies a merge patch (RFC 7396) to a definition. Also returns whether the patch has a schedule. Secret
 /// header values of the old definition are hidden in the new one.
 pub fn patched(old: &Definition, patch: &str, now_ms: u64) -> Result<(Definition, bool), Invalid> {
     let JsonMembers(changes) = JsonMembers::parse(patch.as_bytes())?;
@@ -166,10 +169,11 @@ pub fn patched(old: &Definition, patch: &str, now_ms: u64) -> Result<(Definition
         form.retry = None;
     }
 
-    let mut text = serde_json::to_string(&form).expect("checked JSON encodes");
     if has_schedule {
-        text = merge(&text, r#"{"schedule":null}"#);
+        form.schedule = schedule_patch::base_for(form.schedule, patch);
     }
+
+    let mut text = serde_json::to_string(&form).expect("checked JSON encodes");
     // Another form of the body takes the place of the old one.
     let is_body = |name: &str| name.starts_with("body");
     let callback = changes
@@ -192,11 +196,9 @@ pub fn patched(old: &Definition, patch: &str, now_ms: u64) -> Result<(Definition
     if keeps_marks && !old.callback.secret_headers.is_empty() {
         text = merge(&text, r#"{"callback":{"secret_headers":null}}"#);
     }
-    let mut merged: TaskSpec = from_members(JsonMembers::parse(merge(&text, patch).as_bytes())?)?;
-    if old.schedule.is_fixed_delay() {
-        fixed_delay::keep_in_patch(&mut merged.schedule, patch);
-    }
-    let mut new = definition(merged, now_ms).map_err(DefinitionError::into_invalid)?;
+    let merged: TaskSpec = from_members(JsonMembers::parse(merge(&text, patch).as_bytes())?)?;
+    let mut new =
+        definition(merged, now_ms).map_err(|error| schedule_patch::explain_kept_option(error.into_invalid(), patch))?;
     if keeps_marks {
         let marked = old.callback.secret_headers.iter();
         new.callback.secret_headers = marked.filter(|name| new.callback.has_header(name)).cloned().collect();

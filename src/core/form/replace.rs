@@ -18,13 +18,14 @@ pub(crate) fn is_written_back(body: &str) -> bool {
     value_at(body, "delivery").is_some()
 }
 
-/// Whether `body` is certainly an edited response about the task `id`, because it has fields that only a node sets.
-pub fn is_response_about(id: &str, body: &str) -> bool {
+/// The revision in `body`, if that is certainly an edited response about the task `id`. Only a node sets that field.
+pub fn revision_of_response(id: &str, body: &str) -> Option<u32> {
     // The search spares a fresh definition the parsing.
-    if !body.contains(r#""revision""#) || value_at(body, "revision").is_none() {
-        return false;
+    if !body.contains(r#""revision""#) || value_at(body, "id").is_some_and(|read_id| read_id.trim_matches('"') != id) {
+        return None;
     }
-    value_at(body, "id").is_none_or(|read_id| read_id.trim_matches('"') == id)
+    // No task has the revision 0.
+    Some(value_at(body, "revision")?.parse().unwrap_or(0))
 }
 
 /// Lists the fields whose stored values must survive a request that replaces a task with `body`.

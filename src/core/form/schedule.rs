@@ -95,7 +95,7 @@ pub fn from_spec(mut given: api::Schedule, now_ms: u64) -> Result<(Schedule, Bou
 }
 
 /// The time zone that the client has named for the schedule, or else for its first cron expression.
-fn named_zone(given: &api::Schedule) -> Option<&str> {
+pub(super) fn named_zone(given: &api::Schedule) -> Option<&str> {
     fn of_line<'g>(cron: Option<&'g str>, timezone: Option<&'g str>) -> Option<&'g str> {
         cron.and_then(|line| split_timezone(line.trim()).0).or(timezone)
     }

@@ -32,12 +32,14 @@ mod fired;
 mod ledger;
 mod period;
 mod schedule;
+mod sent_timer;
 mod terms;
 mod undelete;
 mod update;
 mod with_task;
 
 pub use fired::Sends;
+pub use sent_timer::may_move_due_timer;
 
 /// The leader's time and settings for one decision.
 #[derive(Clone, Copy, Debug)]
@@ -72,7 +74,7 @@ impl<E> From<Rejection> for Undecided<E> {
     }
 }
 
-/// Turns a request into an operation or a rejection. Only a delete and a resolve use `sends`.
+/// Turns a request into an operation or a rejection. Only a delete, a resolve and a move of a one-shot use `sends`.
 pub fn decide_with<V: View>(
     request: &Request,
     view: &V,

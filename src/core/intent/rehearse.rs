@@ -11,6 +11,7 @@ use crate::features::calendars::{CalendarCopy, CalendarId};
 use crate::history::KnownRules;
 use crate::intent::decide::{Decision, Moment, Sends, Undecided, decide_with};
 use crate::intent::{Rejection, Request};
+use crate::op::tracking::TrackingOp;
 use crate::op::{Op, Reply};
 use crate::stored;
 use crate::task::{Task, TaskState, TaskView};
@@ -74,7 +75,12 @@ pub fn rehearse_over(
         retention_ms: 0,
     };
     let view = Stored(stored.as_ref(), directory, deleted.as_ref());
-    let op = match decide_with(request, &view, moment, Sends::unknown(0)) {
+    // Only the leader knows of requests in flight, so the real write may still be refused for one.
+    let sends = Sends {
+        generation: 0,
+        unrecorded_to_ms: 0,
+    };
+    let op = match decide_with(request, &view, moment, sends) {
         Ok(Decision::Already(_)) => return Ok(stored),
         Ok(Decision::Propose(op, _)) => op,
         Err(Undecided::Rejected(rejection)) => return Err(rejection),
@@ -96,13 +102,14 @@ pub fn rehearse_over(
     let task = task.map(|row| stored::decode_task(&row).expect("a release reads what it writes"));
     let state = state.map(|row| stored::decode_state(&row).expect("a release reads what it writes"));
     let (old_task, old_state) = stored.map(|view| (view.task, view.state)).unzip();
-    // The ledger needed a review first, so the request itself is still to be decided.
-    let is_review = matches!(op, Op::Period(_)) && reply == Reply::Changed && state.is_some();
+    // After a review of the ledger, or a record of skipped days, the request itself is still to be decided.
+    let skips_days = matches!(&op, Op::Tracking(op) if matches!(**op, TrackingOp::MarkSpent { .. }));
+    let is_preparation = (skips_days || matches!(op, Op::Period(_))) && reply == Reply::Changed && state.is_some();
     let view = task
         .or(old_task)
         .zip(state.or(old_state))
         .map(|(task, state)| TaskView { task, state });
-    if is_review {
+    if is_preparation {
         rehearse_over(request, (view, None), directory, now_ms)
     } else {
         Ok(view)

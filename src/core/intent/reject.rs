@@ -61,6 +61,7 @@ pub enum Rejection {
     /// A redrive of a task that uses `last_success`.
     #[error("a later run has delivered the time window of this one; to send it again anyway, use a backfill")]
     Covered,
+    /// A delete with `if_unsent`, or an edit or a touch that would send a one-shot again.
     #[error("the callback was or may have been sent, so this request has not deleted the task or stopped its retries")]
     AlreadySent,
     /// A redrive of a task that uses `last_success`.

@@ -88,6 +88,13 @@ pub enum TrackingOp {
     },
     /// Advances the schedule past a run whose first attempt is still in flight, so that the next can start beside it.
     Begin(FireRef),
+    /// Precedes an edit of the schedule: marks its new due times on skipped days as spent. Always replies `Changed`, so
+    /// that the leader then decides the edit.
+    MarkSpent {
+        key: TaskKey,
+        revision: u32,
+        dues_ms: Vec<u64>,
+    },
 }
 
 /// Due times that are skipped and become open failures ([`crate::features::lost`]).
@@ -208,6 +215,7 @@ impl TrackingOp {
             | Self::KeepWork
             | Self::SaveOutput { .. }
             | Self::DropOutput { .. }
+            | Self::MarkSpent { .. }
             | Self::Position { .. } => None,
         }
     }

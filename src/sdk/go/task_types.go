@@ -30,8 +30,9 @@ type TaskSpec struct {
 	Needs        Object    `json:"needs,omitzero"`
 	Period       Object    `json:"period,omitzero"`
 
-	// readFrom is the id of the task from which GetTask has read this definition.
-	readFrom string
+	// readFrom and readRevision identify the task from which GetTask has read this definition.
+	readFrom     string
+	readRevision string
 }
 
 // Callback is the request that xcron sends for each run.

@@ -18,6 +18,7 @@ func (c *Client) CreateTask(ctx context.Context, task TaskSpec, options ...Reque
 
 // PutTask creates the task with this ID, or replaces its whole definition.
 // If the definition comes from GetTask and has the same schedule, the task keeps its due time and does not run again.
+// If the task was edited since that read, the call fails with the code "outdated".
 func (c *Client) PutTask(ctx context.Context, task TaskSpec, options ...RequestOption) (*WriteResult, error) {
 	// The API takes the id only in the path.
 	path := taskPath(task.ID)
@@ -26,6 +27,7 @@ func (c *Client) PutTask(ctx context.Context, task TaskSpec, options ...RequestO
 	options = append([]RequestOption{withHeader("Xcron-Known-Fields", knownFields)}, options...)
 	if task.readFrom != "" {
 		options = append(options, withHeader("Xcron-Read-From", task.readFrom))
+		options = append(options, withHeader("Xcron-Read-Revision", task.readRevision))
 	}
 	return fetch[WriteResult](ctx, c, &call{method: http.MethodPut, path: path, body: task}, options)
 }
@@ -38,6 +40,7 @@ func (c *Client) GetTask(ctx context.Context, id string, options ...RequestOptio
 	}
 
 	task.readFrom = id
+	task.readRevision = fmt.Sprint(task.Revision)
 	return task, nil
 }
 

@@ -215,7 +215,12 @@ impl ErrorWording {
             Rejection::UnknownCalendar(_) => {
                 ApiError::new(Code::UnknownCalendar, rejection.to_string()).about("schedule.calendar.name")
             }
-            Rejection::AlreadySent => ApiError::new(Code::AlreadySent, rejection.to_string()),
+            Rejection::AlreadySent if self.done == "deleted" => ApiError::new(Code::AlreadySent, rejection.to_string()),
+            Rejection::AlreadySent => ApiError::new(
+                Code::AlreadySent,
+                "the callback was or may have been sent, and this change would send it again as a new run: if you want that, \
+                 update the task with `restart=true` (--restart)",
+            ),
             Rejection::Covered | Rejection::Narrower { .. } => ApiError::new(Code::Covered, rejection.to_string()),
             Rejection::NotFailed | Rejection::Resolved(_) | Rejection::OnlyCounted => {
                 ApiError::new(Code::NotFailed, rejection.to_string())

@@ -116,7 +116,7 @@ impl Action {
     /// The write for one task, or `None` if the task is left out.
     fn intent_for(&self, view: &TaskView, now_ms: u64) -> Result<Option<Intent>, Invalid> {
         match self {
-            Self::Uniform(_, intent) => Ok(Some(Intent::clone(intent))),
+            Self::Uniform(_, intent) => Ok(Some(keeping_longer_pause(intent, view))),
             Self::Update(updater) => updater.intent_for(view, now_ms),
         }
     }
@@ -126,6 +126,18 @@ impl Action {
             Self::Uniform(..) => Vec::new(),
             Self::Update(updater) => updater.notes(),
         }
+    }
+}
+
+/// Returns `intent`, unless it is a pause that would end the task's own pause early. Then it repeats that one.
+fn keeping_longer_pause(intent: &Intent, view: &TaskView) -> Intent {
+    let end_ms = |until_ms: Option<u64>| until_ms.unwrap_or(u64::MAX);
+    match (intent, &view.state.pause) {
+        (Intent::Pause { until_ms, .. }, Some(own)) if end_ms(own.until_ms) >= end_ms(*until_ms) => Intent::Pause {
+            until_ms: own.until_ms,
+            note: own.note.clone(),
+        },
+        _ => intent.clone(),
     }
 }
 

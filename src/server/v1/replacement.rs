@@ -13,10 +13,10 @@ use crate::v1::writes::error_wording;
 use xcron_cluster::router::{Consistency, Failed};
 use xcron_core::form::defaults::Defaults;
 use xcron_core::form::read;
-use xcron_core::form::replace::{fields_to_keep, is_response_about, keeping};
+use xcron_core::form::replace::{fields_to_keep, keeping, revision_of_response};
 use xcron_core::task::Definition;
 use xcron_types::id::TaskId;
-use xcron_types::v1::{DefinitionSchema, KNOWN_FIELDS_HEADER, READ_FROM_HEADER};
+use xcron_types::v1::{DefinitionSchema, KNOWN_FIELDS_HEADER, READ_FROM_HEADER, READ_REVISION_HEADER};
 
 type Body = JsonBytes<DefinitionSchema>;
 
@@ -28,6 +28,7 @@ pub(super) struct Replacement {
     known_fields: Option<HeaderValue>,
     /// The id of the task from which an SDK has read the definition.
     read_from: Option<HeaderValue>,
+    read_revision: Option<HeaderValue>,
 }
 
 impl Input for Replacement {
@@ -40,6 +41,7 @@ impl Input for Replacement {
             timeout: request.context.timeout,
             known_fields: request.parts.headers.get(KNOWN_FIELDS_HEADER).cloned(),
             read_from: request.parts.headers.get(READ_FROM_HEADER).cloned(),
+            read_revision: request.parts.headers.get(READ_REVISION_HEADER).cloned(),
             json: Body::extract(request).await?,
         })
     }
@@ -57,7 +59,17 @@ impl Replacement {
     pub(super) fn was_read_from(&self, id: &TaskId) -> bool {
         match &self.read_from {
             Some(source) => source == id.id(),
-            None => is_response_about(id.id(), &self.text()),
+            None => revision_of_response(id.id(), &self.text()).is_some(),
+        }
+    }
+
+    /// The revision of the task `id` that the client writes back, if it says so.
+    pub(super) fn revision_read_from(&self, id: &TaskId) -> Option<u32> {
+        match (&self.read_from, &self.read_revision) {
+            (Some(source), _) if source != id.id() => None,
+            // No task has the revision 0.
+            (Some(_), Some(header)) => Some(header.to_str().unwrap_or_default().parse().unwrap_or(0)),
+            _ => revision_of_response(id.id(), &self.text()),
         }
     }
 

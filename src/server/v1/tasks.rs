@@ -5,6 +5,7 @@ use std::time::Duration;
 use arming::PutMode;
 use axum::extract::State;
 use checks::CallbackChecks;
+use notes::{ResponseNotes, read_notes_on_runs};
 use responses::{TaskDeleted, WriteResponse};
 
 use crate::auth::url_visibility::UrlVisibility;
@@ -14,31 +15,29 @@ use crate::http::{
     ApiError, Conditions, Context, DEFINITIONS, IdempotencyKey, IfMatch, Incoming, Input, Json, JsonBytes, Operation,
     Query, QueryFirst, READS, Routes, Signature, TaskInPath, Upserted, WRITES, WithEtag,
 };
-use crate::v1::bursts::BurstNote;
 use crate::v1::defaults::complete;
-use crate::v1::explain::attach_calendar;
-use crate::v1::reads::read_task;
 use crate::v1::replacement::Replacement;
 use crate::v1::writes::{
-    bind_key_to_request, distant_retry_note, error_wording, error_wording_with_advice, id_from_key, location,
-    notes_on_ineffective_options, patched_schedule_notes, reword_if_id_taken, write_notes,
+    bind_key_to_request, error_wording, error_wording_with_advice, id_from_key, location, patched_schedule_notes,
+    reword_if_id_taken,
 };
 use crate::{ApiState, Shared};
+use xcron_cluster::router::Consistency;
 use xcron_core::form::defaults::Defaults;
-use xcron_core::form::{read, side_effects};
+use xcron_core::form::json::value_at;
+use xcron_core::form::{read, schedule_patch, show};
 use xcron_core::intent::{Condition, Intent, Written};
-use xcron_core::task::{TaskState, TaskView};
 use xcron_types::failures::{DeleteQuery, EditQuery, OpenRuns};
 use xcron_types::id::{Namespace, TaskId};
-use xcron_types::language::Language;
 use xcron_types::problem::Code;
-use xcron_types::tasks::{ReadQuery, WriteQuery};
+use xcron_types::tasks::{ReadQuery, UpdateQuery, WriteQuery};
 use xcron_types::v1::{Health, TaskInfo, TaskPatch, TaskSpec};
 
 mod arming;
 mod checks;
 mod dry_run;
 mod inspect;
+mod notes;
 mod previous;
 mod responses;
 mod running;
@@ -173,10 +172,16 @@ static REPLACE: Operation = Operation {
     summary: "Create or replace a task",
     description: "After the response, no attempt starts with the old definition. A request that changes nothing succeeds and \
                   keeps the revision. An edited `GET` response with an unchanged schedule keeps the task's due time, and \
-                  does not run a finished task again. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer. \
+                  does not run a finished task again. It is refused if its `revision` is outdated, or if it would send a \
+                  one-shot again without `restart`. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer. \
                   An omitted field that a client may not know, such as `period`, may keep its stored value, which \
                   `notes` then says. To remove such a field, set it to `null`, or send the header `xcron-known-fields: *`.",
-    problems: &[WRITES, DEFINITIONS, CONDITIONS, &[Code::Deleted, Code::Finished]],
+    problems: &[
+        WRITES,
+        DEFINITIONS,
+        CONDITIONS,
+        &[Code::Deleted, Code::Finished, Code::AlreadySent],
+    ],
     examples: &[r#"{"schedule":{"after":"1h"},"callback":{"url":"http://127.0.0.1:9000/clear","body":{"day":"new"}}}"#],
     ..Operation::put("/v1/tasks/{id}")
 };
@@ -200,6 +205,7 @@ async fn replace(
     );
 
     let keeps_run = body.was_read_from(&id);
+    let read_revision = body.revision_read_from(&id);
 
     let (definition, kept_fields_note) = body.parse_keeping_unknown_fields(&api, &id).await?;
     api.jobs.require_public_url_for_job(&definition)?;
@@ -207,7 +213,14 @@ async fn replace(
         .check(&api, options.timeout, Some(&id), &definition.callback)
         .await?;
 
-    let condition = tighten_create_only_condition(&options, sent_condition);
+    let mut condition = tighten_create_only_condition(&options, sent_condition);
+    // A task that is written back must not undo a newer edit. If it does not exist, as in another cluster, it is created.
+    if let (Condition::None, Some(revision)) = (condition, read_revision)
+        && call::read_if_exists(&api, options.timeout, &id).await?.is_some()
+    {
+        condition = Condition::Revision(revision);
+    }
+
     let intent = put_mode.intent(definition, condition, keeps_run);
     let WithEtag(revision, mut response) = apply_edit(&api, options, open_runs_policy, id, intent).await?;
 
@@ -232,8 +245,9 @@ static UPDATE: Operation = Operation {
     id: "patchTask",
     summary: "Update a task",
     description: "The body is a JSON merge patch (RFC 7396): omitted fields are kept, and `null` resets a field to its default. \
-                  `schedule` is replaced as a whole, but `every` alone keeps `fixed_delay`.",
-    problems: &[WRITES, DEFINITIONS, CONDITIONS, &[Code::Finished]],
+                  Another kind of schedule replaces the stored kind. A one-shot that was or may have been sent gets a new \
+                  run only with `restart`.",
+    problems: &[WRITES, DEFINITIONS, CONDITIONS, &[Code::Finished, Code::AlreadySent]],
     examples: &[r#"{"callback":{"body":{"day":null,"night":1}}}"#],
     ..Operation::patch("/v1/tasks/{id}")
 };
@@ -243,11 +257,14 @@ async fn update(
     State(api): Shared,
     IfMatch(condition): IfMatch,
     EditOptions(mut options, open_runs_policy): EditOptions,
+    Query(query): Query<UpdateQuery>,
     body: JsonBytes<TaskPatch>,
     TaskInPath(id): TaskInPath,
 ) -> Result<WithEtag<Json<WriteResponse>>, ApiError> {
     // Hash the request into the key, so that a different request with the same key does not count as a retry.
-    options.idempotency_key = bind_key_to_request(options.idempotency_key, "PATCH", condition, &body.bytes);
+    let restarts = query.restart == Some(true);
+    let request_name = if restarts { "PATCH restart" } else { "PATCH" };
+    options.idempotency_key = bind_key_to_request(options.idempotency_key, request_name, condition, &body.bytes);
 
     let patch = read::check_patch(&body.bytes, id.namespace())?;
     api.jobs.require_public_url_for_patch(&patch)?;
@@ -257,9 +274,38 @@ async fn update(
         blocked.refuse_unless_stored(&api, options.timeout, Some(&id)).await?;
     }
 
-    let WithEtag(revision, response) =
-        apply_edit(&api, options, open_runs_policy, id, Intent::Patch(patch, condition)).await?;
+    let intent = match (api.directory.is_upgraded(), restarts) {
+        (true, true) => Intent::Restarting(Box::new(Intent::Patch(patch, condition))),
+        (true, false) => Intent::Patch(patch, condition),
+        (false, true) => {
+            let message = "`restart` in a patch needs a cluster whose upgrade is complete: replace the task instead";
+            return Err(ApiError::malformed(message));
+        }
+        (false, false) => Box::pin(patch_for_any_leader(&api, options.timeout, &id, patch, condition)).await?,
+    };
+    let WithEtag(revision, response) = apply_edit(&api, options, open_runs_policy, id, intent).await?;
     Ok(WithEtag(revision, Json(response.body)))
+}
+
+/// Merges the schedule of a patch on this node, because a leader that is not upgraded would replace it as a whole.
+async fn patch_for_any_leader(
+    api: &ApiState,
+    timeout: Option<Duration>,
+    id: &TaskId,
+    patch: String,
+    condition: Condition,
+) -> Result<Intent, ApiError> {
+    if value_at(&patch, "schedule").is_none() {
+        return Ok(Intent::Patch(patch, condition));
+    }
+
+    let stored = call::show(api, timeout, id.clone(), Consistency::Linearizable, "id").await?;
+    let patch = schedule_patch::spelled_out(&show::schedule_spec(&stored.task.definition), &patch);
+    let condition = match condition {
+        Condition::None => Condition::Revision(stored.state.revision),
+        sent => sent,
+    };
+    Ok(Intent::Patch(patch, condition))
 }
 
 static DELETE: Operation = Operation {
@@ -443,143 +489,9 @@ fn may_have_changed_existing_task(written: Written) -> bool {
     !written.is_new && written.revision > 1
 }
 
-/// Collects the warnings for the response to a write. Some come from the request, and others from the write's result.
-struct ResponseNotes {
-    texts: Vec<String>,
-    /// Warns if the task is due together with more runs than can be sent on time.
-    burst_note: BurstNote,
-    /// Whether the written definition has a `period`.
-    has_period: bool,
-}
-
-impl ResponseNotes {
-    /// Starts with the notes about likely mistakes in `intent`. Call this before the write, which consumes the intent.
-    #[inline]
-    fn before_write(api: &ApiState, id: &TaskId, intent: &Intent) -> Self {
-        let intent_without_policy = intent.bare();
-        Self {
-            texts: write_notes(api, id, intent_without_policy),
-            burst_note: BurstNote::prepare(api, id, intent_without_policy),
-            has_period: intent.period().is_some(),
-        }
-    }
-
-    /// Appends those of `notes` that have not been collected yet.
-    #[inline]
-    fn add_missing(&mut self, mut notes: Vec<String>) {
-        notes.retain(|note| !self.texts.contains(note));
-        self.texts.append(&mut notes);
-    }
-
-    /// Adds the notes that can only be computed after the write, and returns all notes.
-    async fn complete_after_write(
-        self,
-        api: &ApiState,
-        timeout: Option<Duration>,
-        id: &TaskId,
-        is_new_task: bool,
-    ) -> Vec<String> {
-        let mut texts = self.texts;
-        if is_new_task && self.has_period {
-            texts.extend(Box::pin(notes_on_periods_of_new_task(api, timeout, id)).await);
-        }
-        texts.extend(self.burst_note.into_warnings(api, id).await);
-        texts
-    }
-}
-
 /// Whether the write is a `PUT` with `restart=true`.
 fn restarts_timer(intent: &Intent) -> bool {
     matches!(intent.bare(), Intent::Arm(_, _, arming) if arming.restarts)
-}
-
-const EFFECT_ON_RUNS_UNKNOWN_NOTE: &str =
-    "The edit is done, but its effect on runs could not be read: check the task's open failures.";
-const NOT_COMPARED_NOTE: &str =
-    "The edit is done, but could not be compared with the revision before it: check the task's next run.";
-const EFFECT_ON_PERIODS_UNKNOWN_NOTE: &str =
-    "The write is done, but its effect on periods could not be read: check the task's periods.";
-
-async fn notes_on_periods_of_new_task(api: &ApiState, timeout: Option<Duration>, id: &TaskId) -> Vec<String> {
-    match read_task(api, timeout, id.clone()).await {
-        Ok(view) => notes_on_periods(api, timeout, view).await,
-        Err(_) => vec![EFFECT_ON_PERIODS_UNKNOWN_NOTE.to_owned()],
-    }
-}
-
-/// Returns notes on how a completed write affects the task's periods (the days, weeks or months that its runs process).
-async fn notes_on_periods(api: &ApiState, timeout: Option<Duration>, mut view: TaskView) -> Vec<String> {
-    // A task has a ledger of its finished periods if it has, or once had, a `period`.
-    let has_ledger = view.state.any_ledger().is_some();
-    if !has_ledger {
-        return Vec::new();
-    }
-
-    // The write has succeeded, so an error here must not fail the request.
-    let notes = compute_notes_on_periods(api, timeout, &mut view).await;
-    notes.unwrap_or_else(|_| vec![EFFECT_ON_PERIODS_UNKNOWN_NOTE.to_owned()])
-}
-
-/// Describes which periods will run, be missed or be skipped, for a task that a write has just created or changed.
-async fn compute_notes_on_periods(
-    api: &ApiState,
-    timeout: Option<Duration>,
-    view: &mut TaskView,
-) -> Result<Vec<String>, ApiError> {
-    // Periods can be business days, which depend on the task's calendar.
-    attach_calendar(api, timeout, view.task.id.namespace(), &mut view.task.definition.bounds).await?;
-
-    // The effect follows from the task as the write leaves it, so a real write and a dry run share this code. Only a
-    // dry run also uses it for a task that is unchanged.
-    let write_changed_task = true;
-    let effect = dry_run::effect_on_periods(api, view, write_changed_task).await?;
-    Ok(effect.notes)
-}
-
-/// Rereads the task, and returns notes on how the edit with this `idempotency_key` has affected its runs.
-/// `before` is the task as it was read before the edit.
-async fn read_notes_on_runs(
-    api: &ApiState,
-    timeout: Option<Duration>,
-    id: &TaskId,
-    idempotency_key: u128,
-    before: Option<&TaskView>,
-) -> Vec<String> {
-    let view = match read_task(api, timeout, id.clone()).await {
-        Ok(view) => view,
-        // The task has been removed since the edit, so there are no runs to warn about.
-        Err(error) if error.code == Code::TaskNotFound => return Vec::new(),
-        Err(_) => return vec![EFFECT_ON_RUNS_UNKNOWN_NOTE.to_owned()],
-    };
-    let TaskView { task, state } = &view;
-
-    // The task keeps only the notes of its latest edit, which may be another client's by now.
-    match revision_written_by(state, idempotency_key) {
-        Some(revision) if revision == state.revision => {}
-        Some(_) => return vec![NOT_COMPARED_NOTE.to_owned()],
-        None => return Vec::new(),
-    }
-
-    let mut notes = notes_on_ineffective_options(api, id, &task.definition, Language::English);
-    let notes_stored_by_edit = &state.tracking.notes;
-    notes.extend_from_slice(notes_stored_by_edit);
-    notes.extend(distant_retry_note(task, state, api.clock.wall_ms()));
-    notes.extend(notes_on_periods(api, timeout, view.clone()).await);
-    match before {
-        Some(before) if before.state.revision + 1 == state.revision => {
-            notes.extend(side_effects::of_task(before, &view));
-        }
-        // This request has changed nothing, or repeats one that was applied before.
-        Some(before) if before.state.revision == state.revision => {}
-        _ => notes.push(NOT_COMPARED_NOTE.to_owned()),
-    }
-
-    notes
-}
-
-/// The revision that resulted from the write with this key. `None` if the task no longer remembers that write.
-fn revision_written_by(state: &TaskState, idempotency_key: u128) -> Option<u32> {
-    state.answer_to(idempotency_key).map(|answer| answer.revision)
 }
 
 fn response(

@@ -130,7 +130,7 @@ codes! {
         "Choose another id, or add `revive=true`.";
     Finished: 409 "finished" "Task is finished"
         "The task has no runs left."
-        "Give it a new schedule with `PUT`, or run it with `/run`.";
+        "Give it a new schedule with `restart=true`, or run it with `/run`.";
     Firing: 409 "firing" "Task is running"
         "The task is due within 100 ms, or its current run has no outcome yet."
         "Read the task again in a moment, then retry.";
@@ -144,8 +144,8 @@ codes! {
         "The task has no failed run with this id, or the run was already retried."
         "`GET /v1/fires` lists the failed runs that can be retried.";
     AlreadySent: 409 "already_sent" "Callback may have been sent"
-        "The delete had `if_unsent`, and the callback was or may have been sent. The task goes on with any retries."
-        "Let the receiver decide, or delete the task without `if_unsent`.";
+        "The callback was or may have been sent, and the request is a delete with `if_unsent`, or would give a one-shot a new run. The task goes on with any retries."
+        "Let the receiver decide, delete the task without `if_unsent`, or edit it with `restart=true`.";
     NothingToRun: 409 "nothing_to_run" "No period to run"
         "The task has no open period, or the named one is waiting, is running or is not due yet."
         "List its periods. One that no due time has reached needs `early`.";
@@ -186,7 +186,7 @@ codes! {
         "The request has `If-None-Match: *`, and the task exists."
         "To replace the task, omit the header.";
     Outdated: 412 "outdated" "Revision mismatch"
-        "The task's revision differs from the one in `If-Match`."
+        "The task's revision differs from the one in `If-Match`, or in the task that is written back."
         "Read the task again, and reapply the change.";
     TooLarge: 413 "too_large" "Request too large"
         "The request, `callback.body` or a job's `message` is too large, or the task exceeds the namespace's quota `task_bytes`."

@@ -16,7 +16,7 @@ use crate::v1::callback::{Callback, CallbackPatch};
 use crate::v1::declare::{ID_PATTERN, NAMESPACE_PATTERN, object, setters};
 use crate::v1::period::{PeriodPolicy, PeriodUnit};
 use crate::v1::retry::{RetryPatch, RetryRule, flatten_union};
-use crate::v1::schedule::Schedule;
+use crate::v1::schedule::{Schedule, SchedulePatch};
 
 /// The request header in which a `PUT` of a task lists the [`LATER_FIELDS`] that its client knows, or `*` for all.
 pub const KNOWN_FIELDS_HEADER: &str = "xcron-known-fields";
@@ -24,6 +24,9 @@ pub const KNOWN_FIELDS_HEADER: &str = "xcron-known-fields";
 /// The request header in which a `PUT` names the task from which its definition was read. If that is the task that it
 /// replaces, an unchanged schedule neither restarts a countdown nor runs a finished task again.
 pub const READ_FROM_HEADER: &str = "xcron-read-from";
+
+/// Accompanies [`READ_FROM_HEADER`] with the revision that was read, so that the `PUT` cannot undo a newer edit.
+pub const READ_REVISION_HEADER: &str = "xcron-read-revision";
 
 /// The fields of a task that a `PUT` does not remove by omitting them, unless its client is known to have them.
 pub const LATER_FIELDS: &[&str] = &[
@@ -61,8 +64,8 @@ object! {
         #[schemars(extend("maxProperties" = LABELS_MAX))]
         #[serde(deserialize_with = "last_key_wins")]
         labels: BTreeMap<String, String> => BTreeMap<String, Option<String>>,
-        /// When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`.
-        schedule: Schedule => Schedule,
+        /// When the task runs.
+        schedule: Schedule => SchedulePatch,
         /// How to handle runs that were missed, for example while the cluster was down.
         misfire: Option<Misfire> => MisfirePatch,
         /// How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it,
@@ -115,11 +118,12 @@ object! {
     }
 }
 
-/// The id of the task from which a [`TaskSpec`] was read. It is no part of the definition, so comparisons ignore it.
+/// The task from which a [`TaskSpec`] was read. It is no part of the definition, so comparisons ignore it.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct ReadFrom {
     pub id: Option<Box<str>>,
+    pub revision: u32,
 }
 
 impl PartialEq for ReadFrom {
@@ -185,7 +189,7 @@ impl TaskSpec {
 impl TaskPatch {
     setters! {
         with_name(name: String),
-        with_schedule(schedule: Schedule),
+        with_schedule(schedule: SchedulePatch),
         with_callback(callback: CallbackPatch),
         with_retry(retry: RetryRule<RetryPatch>),
         with_overdue_after(overdue_after: Duration),

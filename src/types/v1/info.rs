@@ -110,6 +110,7 @@ impl<'de> Deserialize<'de> for TaskInfo {
         let mut task = Self::deserialize(&*json).map_err(Error::custom)?;
         task.definition = TaskSpec::deserialize(&*json).map_err(Error::custom)?.without_state();
         task.definition.read_from.id = Some(task.id.as_str().into());
+        task.definition.read_from.revision = task.revision;
         task.unfinished = UnfinishedWork::deserialize(&*json).map_err(Error::custom)?;
         Ok(task)
     }

@@ -32,7 +32,12 @@ async fn the_advice_for_updating_a_delivered_timer_works() {
         4,
         "repeat the command with a new schedule, such as --at",
     );
-    says(&fixture, &format!("{update} --at 2200-01-01T00:00:00Z"), 0, "updated t");
+    says(
+        &fixture,
+        &format!("{update} --at 2200-01-01T00:00:00Z --restart"),
+        0,
+        "updated t",
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

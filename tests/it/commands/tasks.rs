@@ -148,17 +148,17 @@ async fn one_idempotency_key_covers_several_ids() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn updating_the_body_merges_and_names_the_kept_fields() {
+async fn a_body_that_would_keep_old_fields_must_be_merged_on_purpose() {
     let xcron = Fixture::start().await;
     xcron.create("a", r#"--body {"day":1,"to":{"x":1,"y":2}}"#);
-    let (code, output, errors) = xcron.user.types(r#"task update a --body {"to":{"x":9}}"#);
-    assert_eq!((code, output.as_str()), (0, "updated a\n"));
-    assert!(
-        errors.contains("merged") && errors.contains("kept: day, to.y "),
-        "{errors}"
-    );
+    let (code, _, errors) = xcron.user.types(r#"task update a --body {"to":{"x":9}}"#);
+    assert!(code == 2 && errors.contains("also has day, to.y:"), "{errors}");
+
+    xcron.ok(r#"task update a --merge-body {"to":{"x":9}}"#);
     assert!(xcron.json("a").contains(r#""body":{"day":1,"to":{"x":9,"y":2}}"#));
-    ends("task update --help", 0, "merged into");
+
+    xcron.ok(r#"task update a --body {"day":2,"to":null}"#);
+    assert!(xcron.json("a").contains(r#""body":{"day":2}"#));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -181,7 +181,7 @@ async fn replace_body_does_not_overwrite_a_concurrent_update() {
     xcron.create("a", r#"--body {"old":1}"#);
     // `--curl` separates the command's read from its write.
     let write = xcron.ok(r#"task update a --replace-body {"mine":1} --curl"#);
-    xcron.ok(r#"task update a --body {"theirs":1}"#);
+    xcron.ok(r#"task update a --merge-body {"theirs":1}"#);
     let (_, response, _) = told(&Command::new("sh").args(["-c", &write]).output().expect("sh runs"));
     assert!(response.contains(r#""status":412"#), "{write}: {response}");
     assert!(xcron.json("a").contains(r#""body":{"old":1,"theirs":1}"#));

@@ -16,7 +16,7 @@ fn schedules() -> [Value; 8] {
         json!({"after": "40m"}),
         json!({"at": "2027-01-01T00:10:00Z"}),
         json!({"at": "2027-01-01T00:40:00Z"}),
-        json!({"cron": "10 8 * * *", "timezone": "Asia/Shanghai"}),
+        json!({"cron": "10 8 * * *", "timezone": "Asia/Shanghai", "exclude": [{"cron": "* * 1 6 *"}], "max_runs": 9}),
         json!({"every": "10m", "max_runs": 1}),
         json!({"every": "15m", "fixed_delay": true}),
         json!({"manual": true}),
@@ -50,7 +50,7 @@ fn random_task(random: &mut StdRng, sink: &Sink, schedule: &Value, receiver: &st
 }
 
 /// Creates a task and its twin for each schedule and receiver, and lets them reach their states. Returns the tasks' ids.
-async fn populate(shop: &Shop, random: &mut StdRng) -> Vec<String> {
+pub(super) async fn populate(shop: &Shop, random: &mut StdRng) -> Vec<String> {
     let mut ids = Vec::new();
     for schedule in schedules() {
         for receiver in RECEIVERS {

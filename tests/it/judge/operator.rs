@@ -159,6 +159,14 @@ impl Play {
             Via::Apply => self.apply(task).await?,
         };
         self.definition = new;
+        // A daily run that was skipped or brought forward stays so at its new hour.
+        if self.report.script.story == Story::Clearing {
+            let waived: Vec<i64> = self.expected.waivers.keys().copied().collect();
+            for tick in waived {
+                let same_day = tick - tick % TICKS_PER_DAY + new.first;
+                self.expected.waivers.entry(same_day).or_insert(Waiver::Optional);
+            }
+        }
         self.reach(&format!("{edit:?}"));
         self.reach(&format!("{via:?}"));
         let is_moved = old.first != new.first;

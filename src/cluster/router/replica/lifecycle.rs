@@ -1,11 +1,11 @@
-//! Prepares the writes that delete a task or mark a failed run as resolved. Sets delete barriers (guards that stop the
-//! leader from starting a task's callbacks), and waits briefly for attempts in flight.
+//! Prepares the writes that delete a task, mark a failed run as resolved, or move a one-shot that is due. Sets delete
+//! barriers (guards that stop the leader from starting a task's callbacks), and waits briefly for attempts in flight.
 
 use std::time::Duration;
 
 use crate::raft::{DeleteBarrier, Group};
 use crate::router::replica::Replicas;
-use xcron_core::intent::{Intent, Request, Sends};
+use xcron_core::intent::{Intent, Request, Sends, may_move_due_timer};
 use xcron_types::id::TaskKey;
 use xcron_types::limits::DELETE_WAIT_MS;
 
@@ -45,11 +45,12 @@ impl DeleteBarriers {
     }
 }
 
-fn needs_delete_barrier(request: &Request) -> bool {
-    matches!(
-        request.intent,
-        Intent::Delete(_) | Intent::DeleteIfUnsent(_) | Intent::Resolve(..) | Intent::ResolvePeriod(..)
-    )
+fn needs_delete_barrier(request: &Request, group: &Group, now_ms: impl FnOnce() -> u64) -> bool {
+    match request.intent {
+        Intent::Delete(_) | Intent::DeleteIfUnsent(_) | Intent::Resolve(..) | Intent::ResolvePeriod(..) => true,
+        Intent::Create(_) => false,
+        _ => may_move_due_timer(request, group.store().as_ref(), now_ms()),
+    }
 }
 
 /// The time until which one API call may wait for attempts in flight, in total. The clock starts at its first wait.
@@ -132,7 +133,7 @@ impl<'a> BlockedTasks<'a> {
 }
 
 impl Replicas {
-    /// Sets a barrier on each task that one of `writes` deletes, or whose failure it marks as resolved. A barrier stops
+    /// Sets a barrier on the task of each of `writes` whose decision depends on requests in flight. A barrier stops
     /// this leader from starting the task's callbacks, so that the write's response can say reliably whether one was
     /// sent. Then waits for those tasks' attempts in flight, until `deadline` at most.
     ///
@@ -145,7 +146,9 @@ impl Replicas {
         deadline: &mut SharedDeadline,
     ) -> DeleteBarriers {
         let writes_to_block: Vec<usize> = (0..writes.len())
-            .filter(|&index| needs_delete_barrier(writes[index].1) && is_unanswered(index))
+            .filter(|&index| {
+                is_unanswered(index) && needs_delete_barrier(writes[index].1, group, || self.0.clock.wall_ms())
+            })
             .collect();
         if writes_to_block.is_empty() {
             return DeleteBarriers::not_needed();

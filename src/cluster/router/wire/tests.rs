@@ -67,6 +67,10 @@ fn calls_are_frozen_and_decode() {
         ),
         (write(Intent::Delete(Condition::Absent)), format!("{head} 03 02")),
         (write(pause), format!("{head} 04 0102 016e")),
+        (
+            write(Intent::Restarting(Box::new(Intent::Resume))),
+            format!("{head} 15 05"),
+        ),
         (write(Intent::Resume), format!("{head} 05")),
         (write(Intent::Run), format!("{head} 06")),
         (write(Intent::Touch(When::After(9))), format!("{head} 07 0109")),

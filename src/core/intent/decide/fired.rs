@@ -19,7 +19,7 @@ use xcron_types::tasks::Fired;
 
 /// If a client moves or cancels a run less than this long before its due time, the run may have been sent before the
 /// change was committed.
-const NEAR_MS: u64 = 60_000;
+pub(super) const NEAR_MS: u64 = 60_000;
 
 /// The leader's knowledge of a task's requests that the stored state may lack. The leader blocks further sends for the
 /// task (sets a delete barrier) before it reads the state.

@@ -8,9 +8,9 @@ use crate::features::calendars::waits_for_calendar;
 use crate::features::lost;
 use crate::intent::decide::{Decided, Decider, Decision, Undecided, success_response, update_then_decide_again};
 use crate::intent::{Intent, Rejection};
-use crate::op::tracking::{NextDue, ScheduleChange};
+use crate::op::tracking::{NextDue, ScheduleChange, TrackingOp};
 use crate::op::{ExpectedState, Op};
-use crate::spent::skip_spent_due_times;
+use crate::spent::{moved_within_their_days, skip_spent_due_times};
 use crate::task::{Bounds, Definition, FireKey, LiveFire, Phase, Task, TaskState, Trigger};
 use xcron_schedule::Timetable;
 use xcron_types::failures::OpenRuns;
@@ -89,12 +89,36 @@ impl<V: View> Decider<'_, V> {
         is_same_schedule: bool,
         state: &TaskState,
     ) -> Decided<V> {
-        let old_position = self.position_in_schedule(&old, state)?;
+        let mut old_position = self.position_in_schedule(&old, state)?;
+        let mut newly_spent_ms = Vec::new();
+        if let Some(timetable) = self.timetable_with_calendar(definition, old.created_ms)? {
+            let spent = &mut old_position.state;
+            newly_spent_ms = moved_within_their_days(&old, &timetable, definition.timezone(), spent, self.at.now_ms);
+            spent
+                .tracking
+                .edit(|tracked| tracked.spent_due_times.extend(&newly_spent_ms));
+        }
         let edit = self.describe_schedule_edit(&old, definition, new_first_due_ms, &old_position)?;
 
-        // A new schedule resets the count of begun runs, which `max_runs` limits.
-        let runs_begun = if is_same_schedule { state.begun } else { 0 };
+        let keeps_run_count = is_same_schedule || self.keeps_limit_of_runs(&old.definition, definition);
+        let runs_begun = if keeps_run_count { state.begun } else { 0 };
         let plan = edit.plan_next_due(runs_begun).ok_or(Rejection::Finished)?;
+
+        let runs_max = u64::from(definition.bounds.runs_max);
+        let runs_used = runs_begun + u64::from(edit.queued_due_ms(plan).is_some());
+        if keeps_run_count && !is_same_schedule && runs_used >= runs_max {
+            return Err(Rejection::Finished.into());
+        }
+
+        // The plan covers only the next due time, and a skipped day may come after it.
+        if !newly_spent_ms.is_empty() && self.is_upgraded()? {
+            let mark = TrackingOp::MarkSpent {
+                key: self.key,
+                revision: state.revision,
+                dues_ms: newly_spent_ms,
+            };
+            return Ok(update_then_decide_again(Op::Tracking(Box::new(mark)), state));
+        }
         if let NextDue::QueueRun { missed, .. } = plan.old_due_treatment
             && state.next_due_ms == old_position.next_due_ms
             && self.is_upgraded()?
@@ -110,7 +134,7 @@ impl<V: View> Decider<'_, V> {
             next: plan.old_due_treatment,
             notes: edit.warnings(plan, &cancelled, definition),
             cancelled,
-            resets_run_count: !is_same_schedule,
+            resets_run_count: !keeps_run_count,
         };
 
         // `replace` stores the new definition. It is refused if a run comes due or finishes before it is applied,
@@ -120,6 +144,14 @@ impl<V: View> Decider<'_, V> {
         let response = success_response(replace.revision);
         let op = Op::ChangeSchedule(replace, Box::new(effect_on_runs));
         Ok(Decision::Propose(op, response))
+    }
+
+    /// Whether the runs so far still count towards `max_runs` under a new schedule. Otherwise moving three instalments
+    /// to another hour would charge three more.
+    fn keeps_limit_of_runs(&self, old: &Definition, new: &Definition) -> bool {
+        let intent = &self.request.intent;
+        let has_same_limit = new.bounds.runs_max != 0 && new.bounds.runs_max == old.bounds.runs_max;
+        has_same_limit && !intent.is_fresh_definition() && !intent.is_restarting()
     }
 
     /// Collects the facts about the `old` task and its `new` definition that decide what becomes of its runs. Rejects
@@ -533,7 +565,7 @@ fn is_scheduled_or_backfill(fire: FireKey) -> bool {
 }
 
 /// Whether `due_ms` is the task's next due time, or that of an unfinished scheduled run.
-fn has_pending_run_at(state: &TaskState, due_ms: u64) -> bool {
+pub(super) fn has_pending_run_at(state: &TaskState, due_ms: u64) -> bool {
     state.next_due_ms == Some(due_ms) || state.live.iter().any(|live| live.fire == FireKey::scheduled(due_ms))
 }
 

@@ -2,9 +2,9 @@
 //! (doc/design/tasks.md#edits). Called by `with_task.rs`.
 //!
 //! A finished task refuses an edit that keeps its schedule, because the client may expect a callback. If it has failed
-//! runs, it accepts the content and stays finished, so that its URL can be fixed. So does a task that is written back,
-//! whose client expects no callback. A bulk update writes each task back on the condition of its revision, so it needs
-//! no operation of its own in the log.
+//! runs, it accepts the content and stays finished, so that its URL can be fixed. So does a task whose last run was
+//! skipped, and one that is written back, whose client expects no callback. A bulk update writes each task back on the
+//! condition of its revision, so it needs no operation of its own in the log.
 //!
 //! A due time that is in both schedules is one run. An attempt in flight knows only the old schedule, so the edit
 //! stores the next due time according to the new one. A run that was claimed for at-most-once delivery is never
@@ -12,20 +12,23 @@
 //!
 //! Rejected:
 //!
-//! - Merging `schedule` in a `PATCH`: its kinds exclude each other, so switching would need explicit nulls.
 //! - Taking every body with `delivery` for one that was read: a fresh definition can have that field too, and its
 //!   countdown would silently stop restarting.
 //! - Cancelling manual runs when the schedule changes: their due times are in no schedule, so even excluding a day
 //!   next year would end them.
 
 use crate::apply::View;
+use crate::form::json::value_at;
 use crate::form::read;
+use crate::intent::decide::schedule::has_pending_run_at;
 use crate::intent::decide::{
     Decided, Decider, Decision, Undecided, check_precondition, definition_to_store, replacement_to_store,
     success_response,
 };
 use crate::intent::{Condition, Intent, Rejection};
 use crate::op::{Amend, ExpectedState, Op, Replace};
+use crate::reason::Reason;
+use crate::spent::skip_spent_due_times;
 use crate::stored;
 use crate::target::target_in;
 use crate::task::{Definition, Life, Schedule, Task, TaskState, Trigger};
@@ -69,10 +72,14 @@ impl<V: View> Decider<'_, V> {
     pub(super) fn patch(&self, patch: &str, condition: Condition, state: &TaskState) -> Decided<V> {
         let task = self.read_task(state)?;
         let patched = read::patched(&task.definition, patch, self.at.now_ms);
-        let (patched, has_schedule) = patched.map_err(Rejection::Invalid)?;
+        let (patched, _) = patched.map_err(Rejection::Invalid)?;
         let patched = definition_to_store(&patched, Some(&task.definition))?;
         let patched = &self.with_former_origins(patched, &task.definition)?;
-        let is_same = patched.is_same(&task.definition) && patched.api() == task.definition.api();
+
+        let restarts_countdown =
+            self.request.intent.is_restarting() && matches!(patched.schedule, Schedule::After { .. });
+        let is_same =
+            !restarts_countdown && patched.is_same(&task.definition) && patched.api() == task.definition.api();
         let is_repeated = matches!(condition, Condition::Revision(old) if old.checked_add(1) == Some(state.revision));
         if !(is_same && is_repeated) {
             check_precondition(condition, state.revision)?;
@@ -80,7 +87,9 @@ impl<V: View> Decider<'_, V> {
         if is_same {
             return Ok(Decision::Already(success_response(state.revision)));
         }
-        self.update(task, patched, state, has_schedule)
+
+        let names_countdown = restarts_countdown || value_at(patch, "schedule.after").is_some();
+        self.update(task, patched, state, names_countdown)
     }
 
     /// An update that leaves no due time is refused, since its client may expect a callback. But a task with failed fires must be
@@ -92,14 +101,35 @@ impl<V: View> Decider<'_, V> {
             .iter()
             .any(|live| matches!(live.fire.trigger, Trigger::Redrive(_)));
         let has_open_work = is_redriven || state.has_failures() || state.ledger.is_some();
-        let may_amend = state.next_due_ms.is_none() && (has_open_work || self.keeps_run());
-        match self.due_after_update(definition, &old, state, is_named) {
+        let was_skipped = state.outcomes.last().is_some_and(|last| last.reason == Reason::Asked);
+        let may_amend = state.next_due_ms.is_none() && (has_open_work || was_skipped || self.keeps_run());
+
+        let due = self.due_after_update(definition, &old, state, is_named);
+        if let Ok((due_ms, None)) = due
+            && self.gives_timer_another_run_unasked(&old, definition, due_ms, state)
+        {
+            self.refuse_if_sent(state)?;
+        }
+
+        match due {
             Err(Undecided::Rejected(Rejection::Finished)) if may_amend => Ok(self.amend(&revised(old, definition))),
             Ok((due_ms, seen)) if self.needs_decision_on_runs(&old, due_ms, seen.is_some(), state) => {
                 self.change_schedule(old, definition, due_ms, seen.is_some(), state)
             }
             due => self.replace(old, definition, due?, state),
         }
+    }
+
+    /// Whether an edit that is next due at `due_ms` replaces the run of a one-shot, although its client may only mean
+    /// to move that run. A fresh definition asks for a run, and so does a restart.
+    fn gives_timer_another_run_unasked(&self, old: &Task, new: &Definition, due_ms: u64, state: &TaskState) -> bool {
+        let intent = &self.request.intent;
+        if old.definition.schedule.is_periodic() || intent.is_fresh_definition() || intent.is_restarting() {
+            return false;
+        }
+
+        let keeps_only_run = !new.schedule.is_periodic() && has_pending_run_at(state, due_ms);
+        due_ms != TaskState::NO_DUE && !keeps_only_run
     }
 
     fn amend(&self, task: &Task) -> Decision {
@@ -120,7 +150,7 @@ impl<V: View> Decider<'_, V> {
     }
 
     /// The next due time of a new revision, and the progress for which it was decided if that goes on. It does if the schedule stays.
-    /// But if the client names the schedule (`is_named`), a countdown begins again.
+    /// But if the client names a countdown (`is_named`), it begins again.
     fn due_after_update(
         &self,
         definition: &Definition,
@@ -128,7 +158,11 @@ impl<V: View> Decider<'_, V> {
         state: &TaskState,
         is_named: bool,
     ) -> Result<(u64, Option<ExpectedState>), Undecided<V::Error>> {
-        let stays = self.is_same_schedule(definition, old)?;
+        // A one-shot's zone and jitter do not decide its due time.
+        let keeps_time = !definition.schedule.is_periodic()
+            && definition.schedule == old.definition.schedule
+            && !self.request.intent.is_fresh_definition();
+        let stays = keeps_time || self.is_same_schedule(definition, old)?;
         let begins_again = is_named && matches!(definition.schedule, Schedule::After { .. });
         let kept_ms = if stays && !begins_again {
             self.kept_due(old, state)?
@@ -173,11 +207,16 @@ impl<V: View> Decider<'_, V> {
             return Err(Rejection::Finished.into());
         }
         let due = self.first_due_after(state.latest_due_ms().unwrap_or(0), definition, old.created_ms, stays);
-        let due_ms = due.map_err(|rejection| match rejection {
+        let mut due_ms = due.map_err(|rejection| match rejection {
             // The client has not touched it.
             Undecided::Rejected(Rejection::BadSchedule(_)) if stays => Rejection::Finished.into(),
             other => other,
         })?;
+
+        // A task that has ended with a skip must not get that run back.
+        if stays && let Some(timetable) = self.timetable_with_calendar(definition, old.created_ms)? {
+            due_ms = skip_spent_due_times(&timetable, state, Some(due_ms)).ok_or(Rejection::Finished)?;
+        }
         Ok((due_ms, counts_on.then(|| ExpectedState::of(state))))
     }
 

@@ -5,7 +5,6 @@ use crate::apply::View;
 use crate::features::lost;
 use crate::features::overdue::gone;
 use crate::features::periods::{notes, request};
-use crate::form::invalid::malformed;
 use crate::history;
 use crate::intent::decide::{
     Decided, Decider, Decision, Undecided, is_past, success_response, update_then_decide_again,
@@ -55,7 +54,7 @@ impl<V: View> Decider<'_, V> {
             } => self.position(*due_ms, *restarts_since_ms, state),
             Intent::DeleteIfUnsent(condition) => self.delete_if_unsent(*condition, state),
             Intent::Resolve(fire, note) => self.resolve(*fire, note, state),
-            Intent::WithOpenRuns(..) => Err(Rejection::Invalid(malformed("`open_runs` is given twice")).into()),
+            Intent::WithOpenRuns(..) | Intent::Restarting(_) => unreachable!("`bare` removes these"),
             Intent::Touch(when) => self.touch(*when, state),
             Intent::Backfill { from_ms, to_ms } => self.backfill(*from_ms, *to_ms, state),
             Intent::Redrive(fire) => self.redrive(*fire, state),
@@ -139,6 +138,9 @@ impl<V: View> Decider<'_, V> {
         // What is due within a moment would be fired before this is committed.
         if state.next_start_ms() <= Some(self.at.now_ms + TOUCH_BEFORE_MS) && state.pause.is_none() {
             return Err(Rejection::Firing.into());
+        }
+        if !state.is_recurring() {
+            self.refuse_if_sent(state)?;
         }
         let due_ms = match when {
             When::At(at_ms) if is_past(at_ms, self.received_ms) => return Err(self.past().into()),

@@ -321,3 +321,16 @@ fn the_bytes_of_a_freeze_and_of_a_withheld_run_are_frozen() {
         [0, 8, 7, 1, 7]
     );
 }
+
+#[test]
+fn the_bytes_of_a_mark_of_spent_due_times_are_frozen() {
+    let mark = crate::op::tracking::TrackingOp::MarkSpent {
+        key: KEY,
+        revision: 2,
+        dues_ms: vec![7],
+    };
+    assert_eq!(
+        hex(&crate::stored::versioned(0, &mark)),
+        format!("0012{}020107", "ab".repeat(16))
+    );
+}

@@ -24,6 +24,11 @@ export interface DeleteOptions extends ConditionalOptions {
 export interface EditOptions extends ConditionalOptions {
   /** Keeps or cancels all of the task's unfinished runs. The response's `notes` list the cancelled ones. */
   openRuns?: "keep" | "cancel" | undefined;
+  /**
+   * Counts `schedule.after` from now, even if the task is unchanged, running or finished. An edit needs it to give a new
+   * run to a one-shot that has been sent.
+   */
+  restart?: boolean | undefined;
 }
 
 export interface PutOptions extends EditOptions {
@@ -31,8 +36,6 @@ export interface PutOptions extends EditOptions {
   ifAbsent?: boolean | undefined;
   /** Allows reusing the id of a deleted task. */
   revive?: boolean | undefined;
-  /** Counts `schedule.after` from now, even if the task is unchanged, running or finished. */
-  restart?: boolean | undefined;
   /** With `restart`: the task is due at most this long after the first restart since its last run. */
   maxWait?: string | undefined;
 }
@@ -75,7 +78,8 @@ export class Tasks {
   /**
    * Creates a task, or replaces its definition. Without `period`, the task keeps its `period` and `needs`; `period:
    * null` removes both. A definition with `delivery`, such as one that was read, likewise keeps `overdue_after`.
-   * An edited task that was read keeps its run, unless its schedule has changed.
+   * An edited task that was read keeps its run, unless its schedule has changed. It is refused as `outdated` if the
+   * task was edited since that read.
    */
   put(id: string, definition: Definition, options: PutOptions & DryRun): Promise<Schemas["Explanation"]>;
   put(id: string, definition: Definition, options?: PutOptions): Promise<Written>;

@@ -2,7 +2,7 @@
 
 use crate::http::{ApiError, Incoming, Input, Query, Signature};
 use xcron_core::intent::{Arming, Condition, Intent};
-use xcron_core::task::Definition;
+use xcron_core::task::{Definition, Schedule};
 use xcron_types::json::Duration;
 use xcron_types::tasks::ReplaceQuery;
 
@@ -27,6 +27,15 @@ impl PutMode {
         let options = self.0.unwrap_or_default();
         if keeps_run && !options.restarts {
             return Intent::Arm(definition, condition, Arming::keeping_run(options.revives));
+        }
+
+        // Without a countdown, restarting a task that is written back only permits what a fresh definition may do.
+        if keeps_run && !matches!(definition.schedule, Schedule::After { .. }) && options.max_wait_ms.is_none() {
+            let options = Arming {
+                restarts: false,
+                ..options
+            };
+            return Intent::Arm(definition, condition, options);
         }
 
         match self.0 {

@@ -43,9 +43,8 @@ fn a_delivered_backfill_closes_the_failure_and_drops_its_redrive() {
 fn a_one_shot_that_is_scheduled_anew_and_delivered_cannot_be_redriven() {
     let mut leader = one_shot(false).tracking();
     let id = leader.fail();
-    leader
-        .ask(Intent::Patch(r#"{"schedule":{"after":"0s"}}"#.into(), Condition::None))
-        .expect("valid");
+    let patch = Intent::Patch(r#"{"schedule":{"after":"0s"}}"#.into(), Condition::None);
+    leader.ask(Intent::Restarting(Box::new(patch))).expect("valid");
     leader.settle(leader.send(), 200);
     assert_eq!(
         leader.ask(Intent::Redrive(id)),

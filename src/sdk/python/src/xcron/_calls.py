@@ -120,7 +120,8 @@ def put_task(
 
     - Without `period`, the task keeps its `period` and `needs`; `period=None` removes both.
     - A definition with `delivery`, such as one that was read, likewise keeps `overdue_after`.
-    - An edited task that was read, passed as `**task`, keeps its run unless its schedule has changed.
+    - An edited task that was read, passed as `**task`, keeps its run unless its schedule has changed. It is refused
+      as `outdated` if the task was edited since that read.
     - `if_match` is the revision that the stored task must have.
     - `revive` allows reusing the id of a deleted task.
     - `restart` counts `schedule.after` from now, up to `max_wait` from the first restart.
@@ -136,12 +137,16 @@ def patch_task(
     /,
     *,
     if_match: int | None = None,
+    restart: bool = False,
     open_runs: Literal["keep", "cancel"] | None = None,
     idempotency_key: str | None = None,
     **patch: Unpack[t.DefinitionPatch],
 ) -> Call[TaskWritten]:
-    """Changes the given fields, as a JSON Merge Patch: `None` restores a field's default."""
-    params = {"open_runs": open_runs}
+    """Changes the given fields, as a JSON Merge Patch: `None` restores a field's default.
+
+    A one-shot that has been sent gets a new run only with `restart`, which also counts `schedule.after` from now.
+    """
+    params = {"restart": restart or None, "open_runs": open_runs}
     return Call("PATCH", _path("tasks", task_id), IDEMPOTENT, patch, params, _if_match(if_match), idempotency_key)
 
 
