@@ -3,13 +3,15 @@
 //! A seed draws one script for each of three stories (`script.rs`). Many scripts share a node on the test clock, each in a namespace of
 //! its own (`stage.rs`). The law (`law.rs`) knows only what the operator, the receiver and the chat have seen, never the product's code.
 //!
-//! Five further laws have scripts of their own: `defaults.rs`, `periods.rs`, `overdue.rs`, `deploys.rs` and `chats.rs`.
+//! Six further laws have scripts of their own: `defaults.rs`, `periods.rs`, `overdue.rs`, `deploys.rs`, `chats.rs` and
+//! `crowds.rs`.
 //!
 //! The receivers deduplicate by `webhook-id`, and at times refuse, lose responses, fail, crash or go silent. What the
 //! operator has asked to skip or repeat is excused.
 //!
-//! When a test other than `judge::periods` and `judge::chats` finds a fault, it removes every step that the fault does
-//! not need. It prints the remaining steps with what the receiver and the operator saw. In `judge::each_run`, `t9+5m`
+//! When a test other than `judge::periods`, `judge::chats` and `judge::crowds` finds a fault, it removes every step
+//! that the fault does not need.
+//! It prints the remaining steps with what the receiver and the operator saw. In `judge::each_run`, `t9+5m`
 //! is five minutes after tick 9, and a day has eight ticks.
 //!
 //! A *script* is the sequence of actions that one seed produces. The judge skips a script if a write got no clear
@@ -26,6 +28,7 @@
 
 mod api;
 mod chats;
+mod crowds;
 mod defaults;
 mod deploys;
 mod expected;

@@ -20,8 +20,8 @@
 
 mod law;
 mod message;
-mod node;
-mod script;
+pub(super) mod node;
+pub(super) mod script;
 mod work;
 
 use std::sync::Arc;
@@ -118,7 +118,7 @@ impl Receive for Outside {
     }
 }
 
-async fn set_up_alerts(api: &mut Api, host: &str, kind: &str, when: Value) {
+pub(super) async fn set_up_alerts(api: &mut Api, host: &str, kind: &str, when: Value) {
     let channel = json!({"kind": kind, "url": format!("http://{host}/{}/chat", api.namespace)});
     api.put("/v1/channels/chat", &channel).await;
     api.put("/v1/alerts/all", &json!({"channels": ["chat"], "when": when}))
@@ -126,7 +126,7 @@ async fn set_up_alerts(api: &mut Api, host: &str, kind: &str, when: Value) {
 }
 
 /// Waits until the namespace's chat has taken all messages, or has refused one and `may_fail`.
-async fn wait_for_chat(api: &mut Api, may_fail: bool) {
+pub(super) async fn wait_for_chat(api: &mut Api, may_fail: bool) {
     eventually(&format!("the messages of {}", api.namespace), async || {
         let channel = api.get("/v1/channels/chat").await.ok()?;
         if channel["waiting"] == 0 || may_fail && !channel["failing"].is_null() {
