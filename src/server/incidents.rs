@@ -264,7 +264,7 @@ impl<'a> Review<'a> {
         // A failed write needs no handling, because the next review comes to the same conclusions.
         if notice.is_some() || new_incidents != old_incidents {
             let update = IncidentUpdate::new(mailbox_id.clone(), new_incidents, notice.as_ref());
-            let raft_op = SharedOp::UpdateIncidents(Box::new(update));
+            let raft_op = update.into_op(notice.as_ref(), api.directory.is_upgraded());
             api.alerts.edit_incidents(&mailbox_id.namespace, raft_op).await;
         }
     }
@@ -331,7 +331,8 @@ impl<'a> Review<'a> {
     /// task has recovered.
     async fn add_task_states(&self, mailbox: &MailboxId, observations: &mut Observations) {
         let ids = observations
-            .all_tasks()
+            .tasks_to_read()
+            .into_iter()
             .filter_map(|(namespace, id)| task_id(namespace, id));
         let reads: Vec<_> = ids
             .map(|id| timeout(READ_TIMEOUT, self.api.tasks.read(id, Consistency::Linearizable)))

@@ -1,5 +1,7 @@
 //! The health report of `GET /v1/health`: everything that needs a person's attention.
 
+use std::cmp::Reverse;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -21,7 +23,7 @@ pub struct HealthReport {
     pub overdue: u64,
     /// The number of open failures, including those whose tasks have expired.
     pub open_failures: u64,
-    /// The findings, most severe first. Recurring tasks come before one-shots.
+    /// The findings, most severe first. Recurring tasks come before one-shots, and the newest troubles first.
     pub findings: Vec<HealthFinding>,
 }
 
@@ -29,11 +31,11 @@ impl HealthReport {
     /// Sorts the findings, and derives the status and the totals from them.
     pub fn new(namespace: Option<String>, mut findings: Vec<HealthFinding>) -> Self {
         findings.sort_by_key(|finding| {
-            // The most severe findings come first. Within one severity, recurring tasks come first, then other tasks,
-            // and then the findings that name no task.
-            let is_not_recurring = !finding.recurring;
+            // The most severe findings come first. Within one severity, tasks with periods come first, then other
+            // recurring tasks, then one-shots, and then the findings that name no task.
             let names_no_task = finding.task.is_none();
-            (finding.severity, is_not_recurring, names_no_task)
+            let sort_of_task = (finding.periods.is_empty(), !finding.recurring);
+            (finding.severity, names_no_task, sort_of_task, Reverse(finding.began_at))
         });
 
         let status = match findings.first().map(|worst| worst.severity) {
@@ -181,6 +183,9 @@ pub struct HealthFinding {
     /// The number of affected runs or periods.
     #[serde(default, skip_serializing_if = "is_default")]
     pub count: u64,
+    /// Whether more work may be affected than the report counts, because a scan of a large backlog lags.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub at_least: bool,
     /// The labels of the 8 oldest affected periods.
     #[serde(default, skip_serializing_if = "is_default")]
     pub periods: Vec<String>,
@@ -191,6 +196,9 @@ pub struct HealthFinding {
     /// that finished late, when the latest one finished. For a channel, when it began to fail.
     #[serde(default, skip_serializing_if = "is_default")]
     pub since: Option<Timestamp>,
+    /// When a recurring task became overdue, or began to fail after its last success.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub began_at: Option<Timestamp>,
     /// Why the oldest affected run is unfinished, such as `retrying`, `paused` or `parent`. For a slow node, `disk` or `cpu`.
     #[serde(default, skip_serializing_if = "is_default")]
     pub cause: Option<String>,
@@ -227,9 +235,11 @@ impl HealthFinding {
             recurring: false,
             name: None,
             count: 0,
+            at_least: false,
             periods: Vec::new(),
             fire_id: None,
             since: None,
+            began_at: None,
             cause: None,
             reason: None,
             target: None,

@@ -253,6 +253,43 @@ async fn a_teams_rule_does_not_cover_the_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_team_reads_only_the_notices_that_were_written_for_it() {
+    let setup = with_incidents().await;
+    add(&setup, "first", "/fail/", json!({"retry": "none"})).await;
+    setup.advance("1h");
+    hears(&setup, "first failed").await;
+
+    let token = setup.types("token create team --scope operate --namespace default -o json", 0, "");
+    let token: Value = serde_json::from_str(&token).expect("JSON");
+    let team = xcron_client::Client::builder().endpoint(setup.node.url());
+    let team = team
+        .token(token["token"].as_str().expect("a token"))
+        .build()
+        .expect("valid");
+    let rule = json!({"channels": ["c"], "when": {"incidents": true}});
+    let put = team.request::<Value>(Method::PUT, "/v1/alerts/a");
+    put.json(rule.to_string()).await.expect("valid");
+
+    let second = json!({"name": "Sales in namespace x", "retry": "none", "schedule": {"cron": "*/5 * * * *"}});
+    add(&setup, "second", "/fail/", second).await;
+    hears(&setup, "Sales in namespace x").await;
+
+    let list = team
+        .request::<Value>(Method::GET, "/v1/alerts/a/messages")
+        .await
+        .expect("a list");
+    let messages = list["messages"].as_array().expect("a list").iter();
+    let texts: Vec<_> = messages
+        .map(|kept| kept["message"]["text"].as_str().expect("a text"))
+        .collect();
+    assert!(
+        texts.iter().any(|text| text.contains("Sales in namespace x")),
+        "{texts:?}"
+    );
+    assert!(texts[texts.len() - 1].starts_with("xcron: incidents"), "{texts:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn only_writes_to_recurring_tasks_are_audited_by_default() {
     let setup = Setup::new().await;
     add(&setup, "daily", "/ok/", json!({})).await;

@@ -21,7 +21,7 @@ use crate::router::survey::{IndexPosition, SurveyedTask, Surveys, WorkCandidate,
 use crate::router::{CallResult, Tasks};
 use xcron_core::features::overdue::assess::{Assessment, OverdueContext};
 use xcron_core::features::overdue::expired::ExpiredFailures;
-use xcron_core::features::overdue::findings::WorkSummary;
+use xcron_core::features::overdue::summary::WorkSummary;
 use xcron_core::op::Op;
 use xcron_core::op::alert::AlertOp;
 use xcron_core::secondary_index::{Facet, WITH_PERIOD};
@@ -251,6 +251,8 @@ struct GatheredFindings {
     parents_to_check: Vec<(String, HealthFinding)>,
     /// Whether a long index has no finished scan yet, so that the totals are unknown.
     awaits_first_scan: bool,
+    /// Whether a long index of unfinished work was taken from a scan, which may have missed the newest work.
+    may_lag: bool,
 }
 
 impl GroupReportBuilder<'_> {
@@ -295,8 +297,15 @@ impl GroupReportBuilder<'_> {
     fn into_report(self) -> Result<WorkReport, StoreError> {
         let gathered = self.gathered;
         let is_unknown = gathered.awaits_first_scan && self.sizes.large.as_ref().is_none_or(|large| !large.is_empty());
+
+        let mut findings = gathered.summary.findings(self.only_namespace);
+        for finding in &mut findings {
+            let is_about_runs = matches!(finding.kind, FindingKind::Overdue | FindingKind::OpenFailures);
+            finding.at_least = gathered.may_lag && is_about_runs && !self.sizes.is_small(finding.namespace.as_deref());
+        }
+
         Ok(WorkReport {
-            findings: gathered.summary.findings(self.only_namespace),
+            findings,
             namespaces: namespaces_with_pending_tasks(self.group.store(), self.only_namespace)?,
             // This group counts as unknown until the background scan that it needs has finished once.
             unknown_groups: usize::from(is_unknown),
@@ -344,6 +353,7 @@ impl GroupReportBuilder<'_> {
 
         if needs_background_scan {
             self.fetch_background_findings(index);
+            self.gathered.may_lag |= WorkIndex::ALL.contains(&index);
         }
 
         for entry in entries {

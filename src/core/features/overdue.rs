@@ -20,5 +20,6 @@ pub mod gone;
 pub mod item;
 pub mod late;
 pub mod notice;
+pub mod summary;
 #[cfg(test)]
 mod tests;

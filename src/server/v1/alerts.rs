@@ -15,7 +15,6 @@ use crate::v1::{fallback_rule, merge_patch};
 use xcron_core::directory::resource::Resource;
 use xcron_core::features::alerts::channel::{notification, without_reply};
 use xcron_core::features::alerts::coverage::has_incident_channel;
-use xcron_core::features::alerts::incidents::may_name_other_namespace;
 use xcron_core::features::alerts::rows::KeptMessage;
 use xcron_core::features::alerts::rule::{Conditions, Rule, RuleOption};
 use xcron_types::alerts::{Alert, AlertDefinition, AlertMessageList, ListedMessage};
@@ -95,8 +94,9 @@ async fn messages(
     caller: ResourceCaller,
 ) -> Result<Json<AlertMessageList>, ApiError> {
     let request = ResourceRequest::for_read(api, caller, name).await?;
-    let rule = request.stored_resource::<Rule>()?;
-    let redaction = Redaction::for_caller(&request.caller, rule);
+    // An unknown rule is an error, and not an empty list.
+    request.stored_resource::<Rule>()?;
+    let redaction = Redaction::for_caller(&request.caller);
 
     let mut stored = read_stored_messages(&request).await?;
     stored.sort_by_key(|entry| Reverse(entry.message.created_ms));
@@ -122,20 +122,17 @@ async fn read_stored_messages(request: &ResourceRequest) -> Result<Vec<KeptMessa
 struct Redaction {
     /// Hides what the receivers of callbacks and the services behind channels have responded.
     hides_responses: bool,
-    hides_incident_notices: bool,
-    /// A rule keeps its messages when a team replaces it, and those may be from a time when it covered the cluster.
-    hides_other_namespaces: bool,
+    /// Hides the notices that were written while the rule covered the cluster, even if a team has replaced it since.
+    hides_operators_notices: bool,
 }
 
 impl Redaction {
-    fn for_caller(caller: &ResourceCaller, rule: &Rule) -> Self {
-        let may_report_on_cluster = rule.covers_cluster(caller.namespace.as_str());
+    fn for_caller(caller: &ResourceCaller) -> Self {
         Self {
             // A caller who may not see the secrets in URLs may not see the responses from those URLs either.
             hides_responses: caller.visibility == UrlVisibility::Masked,
             // A token for one namespace may not read about the cluster's problems, even in its own rules.
-            hides_incident_notices: may_report_on_cluster && caller.is_limited_to_one_namespace(),
-            hides_other_namespaces: caller.is_limited_to_one_namespace(),
+            hides_operators_notices: caller.is_limited_to_one_namespace(),
         }
     }
 }
@@ -155,12 +152,12 @@ fn show_message(mut stored: KeptMessage, redaction: Redaction) -> ListedMessage 
 
 /// Removes the texts that the caller may not see from a stored alert message.
 fn redact(stored: &mut KeptMessage, redaction: Redaction) {
-    for event in &mut stored.message.events.samples {
-        // `excerpt` normally quotes the response to a callback. But a notice about incidents is stored as a dummy
-        // event, with an empty `task` and the notice's text in `excerpt`.
-        let is_about_others = redaction.hides_other_namespaces && may_name_other_namespace(&event.excerpt);
-        let is_hidden_notice = event.task.is_empty() && (redaction.hides_incident_notices || is_about_others);
-        if redaction.hides_responses || is_hidden_notice {
+    if redaction.hides_operators_notices {
+        stored.message.redact_for_team();
+    }
+    // A notice quotes responses too, and its text is the excerpt of a sample.
+    if redaction.hides_responses {
+        for event in &mut stored.message.events.samples {
             event.excerpt.clear();
         }
     }

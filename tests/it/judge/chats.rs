@@ -9,7 +9,8 @@
 //! - The operator hears of a team without a working chat. No team hears of another.
 //! - Each all-clear was true when it was written, and none is missing. A cause that keeps coming and going is not
 //!   called over.
-//! - A team gets at most three messages for each outage, plus reminders. Flapping counts as three outages.
+//! - A team gets at most three messages for each outage, plus reminders and one for each further job that fails.
+//!   Flapping counts as three outages.
 //!
 //! Chats are rate-limited in real time, so even one seed takes about three minutes. Up to 1,024 seeds run
 //! concurrently. For each kind of fault, the test prints the shortest history that has it.

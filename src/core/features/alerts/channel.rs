@@ -9,7 +9,7 @@ mod notification;
 mod reply;
 mod text;
 
-pub(crate) use notice::FURTHER_TASKS_PREFIX;
+pub(crate) use notice::{FURTHER_TASKS_PREFIX, LIST_IS_CUT, NEW_TASKS_PREFIX};
 pub use notification::notification;
 pub use reply::ServiceReply;
 pub use text::{Rendered, render, text_bytes_max};

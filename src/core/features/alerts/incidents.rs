@@ -9,7 +9,7 @@
 //! | Last word | Event | Next word |
 //! |---|---|---|
 //! | none, stuck or resolved | work fails or becomes overdue | failing; unstable at the second relapse |
-//! | failing or unstable | a new cause appears, or the unfinished work grows tenfold | the same, but worse |
+//! | failing or unstable | a recurring task or a cause is new, or the work grows tenfold | the same; worse if the work has grown |
 //! | failing or unstable | runs succeed again, but work is left | stuck |
 //! | failing | a reminder finds no new failure | stuck |
 //! | unstable | the work fails for an hour without a break | failing |
@@ -17,7 +17,8 @@
 //!
 //! The log stores a *trouble* for each recurring task, each target's one-shots and each health problem
 //! (`incidents/trouble.rs`), so that none of them hides another. The troubles at one target form one incident
-//! (`incidents/incident.rs`).
+//! (`incidents/incident.rs`). Tasks for which the log has no room are members of their target's trouble
+//! (`incidents/trouble/members.rs`).
 //!
 //! For example, a shop is down for a day. Its chat hears of it with the first overdue order, after 1, 4 and 16 hours,
 //! and five minutes after the last order is released.
@@ -34,8 +35,9 @@
 //! so it misses skipped runs there, and failures that close between two reviews.
 //!
 //! A node reads the report at most twice for all its mailboxes: once as an operator sees it, and once as teams do. A
-//! log has at most 65 entries and two digests.
+//! log has at most 113 troubles and two digests.
 
+use std::collections::BTreeSet;
 use std::mem::take;
 
 use serde::{Deserialize, Serialize};
@@ -44,18 +46,21 @@ use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
 use crate::features::alerts::message::EventDigest;
 use crate::features::alerts::rows::{Mailbox, MailboxId};
 use crate::features::alerts::sending::{has_passed, repeat_due_ms};
+use crate::features::alerts::shared::SharedOp;
 
 mod entry;
 mod evidence;
 mod incident;
 mod notice;
 mod observation;
+mod part;
 mod subject;
 #[cfg(test)]
 mod tests;
+mod totals;
 mod trouble;
 
-pub use entry::{NoticeEntry, may_name_other_namespace};
+pub use entry::NoticeEntry;
 pub use evidence::Evidence;
 pub use notice::Notice;
 pub use observation::Observations;
@@ -64,12 +69,18 @@ use incident::{Incident, Occasion};
 use subject::Subject;
 use trouble::{HOUR_MS, MINUTE_MS, ReviewContext, Stage, Trouble};
 
-/// From this number of troubles on, further recurring tasks are counted with the one-shots of their target.
+/// From this number of recurring tasks on, further ones become members of their target's trouble.
 const TASKS_MAX: usize = 32;
-/// Further subjects share [`Subject::Others`].
-const TROUBLES_MAX: usize = 64;
-/// From this number of open troubles on, a new one is urgent only if its task has periods or a deadline.
+/// Like [`TASKS_MAX`], for a further task that has periods.
+const TASKS_WITH_PERIODS_MAX: usize = 48;
+/// Further targets and health problems share [`Subject::Others`].
+const SUBJECTS_MAX: usize = 64;
+/// From this number of open troubles on, a new one is urgent only for a new cause, for periods, or for a deadline.
 const MANY_TROUBLES: usize = 5;
+/// From this number of open incidents on, a cause is no longer new if any of them has it.
+const MANY_INCIDENTS: usize = 5;
+/// The health report shows a failing task after at most this long, even behind a large backlog.
+const REPORT_LAG_MS: u64 = 10 * MINUTE_MS;
 
 /// The incidents of one mailbox, and which of them have been reported. Stored, so the encoding is frozen.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,6 +119,16 @@ impl IncidentUpdate {
             notice: notice.map(|notice| (notice.text(), notice.open_count())),
         }
     }
+
+    /// The operation that stores the update, and who may read its `notice`. Until the cluster `is_upgraded`, that fact
+    /// cannot be stored, so only operators may.
+    pub fn into_op(self, notice: Option<&Notice>, is_upgraded: bool) -> SharedOp {
+        if is_upgraded && notice.is_some_and(|notice| notice.is_for_team) {
+            SharedOp::UpdateTeamIncidents(Box::new(self))
+        } else {
+            SharedOp::UpdateIncidents(Box::new(self))
+        }
+    }
 }
 
 impl IncidentLog {
@@ -120,7 +141,7 @@ impl IncidentLog {
     pub fn observe(&self, evidence: &Evidence<'_>) -> Observations {
         let mut observations = Observations::new(evidence, &self.new_events, self.late_runs_seen_until_ms);
         for trouble in &self.troubles {
-            observations.expect(&trouble.subject);
+            observations.expect(&trouble.subject, trouble.severity > 0, trouble.last_target());
         }
         observations
     }
@@ -156,7 +177,8 @@ impl IncidentLog {
         }
 
         let occasion = Occasion {
-            reminder_after_ms: is_reminder_due.then_some(self.last_notice_ms),
+            previous_notice_ms: self.last_notice_ms,
+            is_reminder: is_reminder_due,
             is_repeat: repeat_due_ms.is_some(),
         };
         let entries = incidents
@@ -206,69 +228,131 @@ impl IncidentLog {
                 trouble.end();
             }
         }
-        self.troubles.retain(|trouble| !trouble.can_be_forgotten(now_ms));
+        self.troubles
+            .retain(|trouble| !trouble.can_be_forgotten(now_ms) && !trouble.subject.is_obsolete());
 
         // An edit may have made the rule a team's.
         if !observations.sees_all_namespaces {
             self.troubles
                 .retain(|trouble| trouble.subject.other_namespace(&observations.namespace).is_none());
         }
+        if !observations.covers_cluster {
+            self.troubles.retain(|trouble| !trouble.is_only_for_operator());
+        }
     }
 
     /// Adds a trouble for each subject that needs one, the most important first. The observation of a subject that does
     /// not fit into the log is merged into that of a wider subject.
     fn add_new_troubles(&mut self, observations: &mut Observations, now_ms: u64) {
-        for subject in observations.subjects_needing_incident() {
-            let candidates = [subject.clone(), observations.incident_of(&subject), Subject::Others];
-            let tracked = candidates.into_iter().find(|candidate| self.track(candidate, now_ms));
+        let subjects: Vec<Subject> = observations.subjects().into_iter().cloned().collect();
+        for subject in subjects {
+            if self.trouble(&subject).is_some() {
+                continue;
+            }
+
+            let observation = observations.of(&subject);
+            let mut tracked = self.wider_subject_that_has(&subject, observations, now_ms);
+            if tracked.is_none() && observation.opens_incident {
+                let candidates = [subject.clone(), observations.incident_of(&subject), Subject::Others];
+                tracked = candidates
+                    .into_iter()
+                    .find(|candidate| self.track(candidate, observation.has_periods(), now_ms));
+            }
             if let Some(wider) = tracked.filter(|tracked| *tracked != subject) {
                 observations.merge(&subject, wider);
             }
         }
     }
 
+    fn trouble(&self, subject: &Subject) -> Option<&Trouble> {
+        self.troubles.iter().find(|trouble| trouble.subject == *subject)
+    }
+
+    /// A task that began to fail before this time has been counted by a notice, if not named.
+    fn new_after_ms(&self, now_ms: u64) -> u64 {
+        self.last_notice_ms.min(now_ms.saturating_sub(REPORT_LAG_MS))
+    }
+
+    /// The wider subject under which the chat has heard of `subject`. A trouble of its own would announce it again.
+    fn wider_subject_that_has(&self, subject: &Subject, observations: &Observations, now_ms: u64) -> Option<Subject> {
+        let candidates = [observations.incident_of(subject), Subject::Others];
+        let mut wider = candidates.iter().filter_map(|candidate| self.trouble(candidate));
+        if subject.is_task()
+            && let Some(trouble) = wider.clone().find(|trouble| trouble.has_member(subject))
+        {
+            return Some(trouble.subject.clone());
+        }
+
+        let trouble = wider.find(|trouble| trouble.stage == Stage::ReportedOngoing)?;
+        let observation = observations.of(subject);
+        let was_counted = if observation.opens_incident {
+            subject.is_task() && !trouble.members.is_empty() && !observation.is_new(self.new_after_ms(now_ms))
+        } else {
+            // Failures open no incident during a hold, as after a restore, but they must keep theirs open.
+            observations.are_runs_on_hold
+        };
+        was_counted.then(|| trouble.subject.clone())
+    }
+
     /// Adds a trouble for `subject` unless it has one. Returns false if the log has no room for it.
-    fn track(&mut self, subject: &Subject, now_ms: u64) -> bool {
-        if self.troubles.iter().any(|trouble| trouble.subject == *subject) {
+    fn track(&mut self, subject: &Subject, has_periods: bool, now_ms: u64) -> bool {
+        if self.trouble(subject).is_some() {
             return true;
         }
 
         let limit = match subject {
+            Subject::Task(_) if has_periods => TASKS_WITH_PERIODS_MAX,
             Subject::Task(_) => TASKS_MAX,
-            Subject::Target(_) | Subject::HealthProblem(_) => TROUBLES_MAX,
+            Subject::Target(_) | Subject::HealthProblem(_) => SUBJECTS_MAX,
             Subject::Others => usize::MAX,
         };
-        if self.troubles.len() >= limit {
-            self.troubles.retain(|trouble| trouble.stage != Stage::Over);
+        let competes = |trouble: &Trouble| trouble.subject.is_task() == subject.is_task();
+        let is_full = |troubles: &[Trouble]| troubles.iter().filter(|trouble| competes(trouble)).count() >= limit;
+        if is_full(&self.troubles) {
+            self.troubles
+                .retain(|trouble| trouble.stage != Stage::Over || !competes(trouble));
+        }
+        if is_full(&self.troubles) {
+            return false;
         }
 
-        let has_room = self.troubles.len() < limit;
-        if has_room {
-            self.troubles.push(Trouble::new(subject.clone(), now_ms));
-        }
-        has_room
+        self.troubles.push(Trouble::new(subject.clone(), now_ms));
+        true
     }
 
     fn update_troubles(&mut self, observations: &Observations, now_ms: u64) {
         for trouble in &mut self.troubles {
             trouble.migrate(observations.of(&trouble.subject));
-            trouble.set_room(observations.room, now_ms);
+            trouble.update_marks(observations, now_ms);
         }
 
         let are_many_open = self.open().filter(|trouble| trouble.stage != Stage::New).count() >= MANY_TROUBLES;
-        for mut incident in Incident::group(&mut self.troubles, observations) {
+        let new_after_ms = self.new_after_ms(now_ms);
+        let incidents = Incident::group(&mut self.troubles, observations);
+
+        let mut widespread_causes = BTreeSet::new();
+        if incidents.iter().filter(|incident| incident.is_open()).count() >= MANY_INCIDENTS {
+            widespread_causes.extend(incidents.iter().flat_map(|incident| incident.known_causes(now_ms)));
+        }
+
+        for mut incident in incidents {
             incident.share_last_recovery(observations, now_ms);
             let known_outage = incident.known_outage(observations, now_ms);
+            let known_causes = &incident.known_causes(now_ms) | &widespread_causes;
             let context = ReviewContext {
                 known_outage: known_outage.as_ref(),
+                known_causes: &known_causes,
                 are_many_open,
                 is_report_complete: observations.is_report_complete,
                 last_notice_ms: self.last_notice_ms,
+                new_after_ms,
                 now_ms,
             };
-            for trouble in incident.troubles {
+
+            for trouble in &mut incident.troubles {
                 trouble.observe(observations.of(&trouble.subject), &context);
             }
+            incident.share_age();
         }
     }
 

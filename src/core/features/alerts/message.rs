@@ -296,6 +296,15 @@ fn least_useful_sample(samples: &[AlertEvent]) -> usize {
     least_useful.map_or(0, |(index, _)| index)
 }
 
+/// Who may read the text of a notice in the API. That depends on what its rule could see when it was written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Readers {
+    /// Only tokens for all namespaces, because the notice may name nodes or other namespaces.
+    Operators = 0,
+    /// Also the tokens of the rule's namespace.
+    Team = 1,
+}
+
 /// One alert message of a rule, which summarises one or more events.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AlertMessage {
@@ -337,6 +346,20 @@ impl AlertMessage {
             open_failures: 0,
         };
         self.events.samples.insert(0, dummy);
+    }
+
+    /// Records who may read the notice, in the dummy event's `consecutive_failures`.
+    pub fn set_readers(&mut self, readers: Readers) {
+        if self.notice().is_some() {
+            self.events.samples[0].consecutive_failures = readers as u32;
+        }
+    }
+
+    /// Removes the text of a notice that only operators may read.
+    pub fn redact_for_team(&mut self) {
+        if self.notice().is_some() && self.events.samples[0].consecutive_failures != Readers::Team as u32 {
+            self.events.samples[0].excerpt.clear();
+        }
     }
 
     /// The text and the number of open incidents, if this message is a notice.

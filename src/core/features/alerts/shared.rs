@@ -94,4 +94,6 @@ pub enum SharedOp {
         key: TaskKey,
         at_ms: u64,
     },
+    /// Like `UpdateIncidents`, and records that the tokens of the rule's namespace may read the notice.
+    UpdateTeamIncidents(Box<IncidentUpdate>),
 }

@@ -22,22 +22,11 @@ const NO_DEADLINE: u64 = u64::MAX;
 pub struct OverdueContext {
     pub now_ms: u64,
     pub directory: Arc<Directory>,
-    /// When the cluster was restored or its runs were put on hold, or 0. As after an import, `overdue_after` counts
-    /// from no earlier than this.
-    restored_ms: u64,
 }
 
 impl OverdueContext {
     pub fn new(now_ms: u64, directory: Arc<Directory>) -> Self {
-        let restored_ms = directory
-            .restored()
-            .map(|restore| restore.at_ms)
-            .max(directory.firing_held_ms);
-        Self {
-            now_ms,
-            directory,
-            restored_ms: restored_ms.unwrap_or(0),
-        }
+        Self { now_ms, directory }
     }
 }
 
@@ -108,7 +97,7 @@ impl<'a> Assessment<'a> {
             mark_retries_as_recovering(&mut items, task, state, context.now_ms);
         }
 
-        let deadlines = Deadlines::new(task, state, context);
+        let deadlines = Deadlines::new(task, state);
         let mut unfinished = Vec::with_capacity(items.len());
         for item in items {
             let deadline_ms = deadlines.deadline_ms(&item);
@@ -218,27 +207,27 @@ struct Deadlines<'a> {
     state: &'a TaskState,
     /// The task's `overdue_after` setting.
     overdue_after_ms: Option<u64>,
-    /// The task's creation or the cluster's restore, whichever is later. No deadline counts from before this.
-    earliest_start_ms: u64,
+    /// No deadline counts from before the task's creation. A restore moves no deadline, because work that was overdue
+    /// would then look resolved.
+    created_ms: u64,
     /// Until when the task's running job may take by default, or 0 if it gets no extra time.
     job_allowed_until_ms: u64,
 }
 
 impl<'a> Deadlines<'a> {
     /// `task` is `None` for a deleted task, which gets the default deadlines.
-    fn new(task: Option<&Task>, state: &'a TaskState, context: &OverdueContext) -> Self {
-        let created_ms = task.map_or(0, |task| task.created_ms);
+    fn new(task: Option<&Task>, state: &'a TaskState) -> Self {
         Self {
             state,
             overdue_after_ms: task.and_then(|task| task.definition.overdue_after_ms),
-            earliest_start_ms: created_ms.max(context.restored_ms),
+            created_ms: task.map_or(0, |task| task.created_ms),
             job_allowed_until_ms: task.map_or(0, |task| first_due_after_job_start_ms(task, state)),
         }
     }
 
     /// When `item` becomes overdue.
     fn deadline_ms(&self, item: &UnfinishedWork) -> u64 {
-        let due_ms = item.due_ms.max(self.earliest_start_ms);
+        let due_ms = item.due_ms.max(self.created_ms);
         match self.overdue_after_ms {
             Some(overdue_after_ms) => due_ms.saturating_add(overdue_after_ms),
             None => self.default_deadline_ms(item, due_ms),

@@ -1,24 +1,18 @@
-//! Describes unfinished work for the health report, and sums up any amount of it in bounded space.
-
-use std::collections::BTreeMap;
+//! Describes unfinished work for the health report.
 
 use crate::directory::Directory;
 use crate::features::alerts::event;
 use crate::features::overdue::assess::Assessment;
 use crate::features::overdue::gone;
-use crate::features::overdue::item::{Cause, RETRY_MANY, UnfinishedWork, command, namespace_command};
+use crate::features::overdue::item::{Cause, UnfinishedWork, command};
 use crate::features::periods::coarse::coarsened;
-use crate::task::{Delivery, Life, Outcome, Task};
+use crate::task::{Delivery, Life, Outcome, Task, Trigger, Verdict};
 use xcron_schedule::local_time;
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::id::TaskId;
 use xcron_types::json::Timestamp;
 
 const PERIODS_NAMED: usize = 8;
-/// Maximum number of tasks listed individually for each namespace and kind of finding.
-const TASKS_NAMED: usize = 20;
-/// Maximum number of separate counts for the tasks that are not listed. Further ones share a count without a target.
-const SUMMARIES_MAX: usize = 16;
 
 impl Assessment<'_> {
     /// The task's entries for the health report. There is at most one of each kind: overdue work, open failures, runs
@@ -117,6 +111,7 @@ impl Assessment<'_> {
         finding.target = Some(event::target(&task.definition.callback.url));
         finding.reason = Some(run.reason.name().into_owned());
         finding.since = Some(Timestamp::from_millis(run.fire.due_ms));
+        finding.began_at = Some(Timestamp::from_millis(run.at_ms));
         Some(finding)
     }
 
@@ -234,6 +229,9 @@ impl Assessment<'_> {
 
         finding.fire_id = Some(oldest.run(self.state).id(task_id.key()).to_string());
         finding.since = Some(Timestamp::from_millis(oldest.due_ms));
+        if finding.recurring {
+            finding.began_at = self.began_ms(kind, items).map(Timestamp::from_millis);
+        }
 
         let how_last_attempt_ended = oldest.cause.reason();
         finding.reason = how_last_attempt_ended.map(|reason| reason.name().into_owned());
@@ -242,6 +240,37 @@ impl Assessment<'_> {
         finding.cause = Some(why_still_unfinished.to_owned());
         finding.command = Some(advice.command);
         Some(finding)
+    }
+
+    /// When the trouble with `items` began. The result stays the same while further runs fail.
+    fn began_ms(&self, kind: FindingKind, items: &[&UnfinishedWork]) -> Option<u64> {
+        match kind {
+            FindingKind::Overdue => {
+                let times = self.unfinished.iter().map(|(item, deadline_ms)| match &item.cause {
+                    Cause::Failed(failure) => first_failed_ms(item, failure).min(*deadline_ms),
+                    _ => *deadline_ms,
+                });
+                times.min()
+            }
+            FindingKind::OpenFailures => {
+                let runs = self
+                    .state
+                    .outcomes
+                    .iter()
+                    .filter(|run| run.fire.trigger != Trigger::Result);
+                let successes = runs.filter(|run| run.verdict == Verdict::Delivered);
+                let last_success_ms = successes.map(|run| run.at_ms).max();
+
+                // An old failure that nobody has resolved must not hide a new one.
+                let times = items.iter().map(|item| match &item.cause {
+                    Cause::Failed(failure) => first_failed_ms(item, failure),
+                    _ => item.due_ms,
+                });
+                let since_last_success = times.clone().filter(|at_ms| Some(*at_ms) > last_success_ms);
+                since_last_success.min().or(times.min())
+            }
+            _ => None,
+        }
     }
 
     /// Whether the item's last attempt has failed, and no attempt has followed the last write of an edited task.
@@ -274,6 +303,15 @@ impl Assessment<'_> {
     }
 }
 
+/// When `item` first failed. Its due time stands in if `failure` is that of a retry, or sums up several runs.
+fn first_failed_ms(item: &UnfinishedWork, failure: &Outcome) -> u64 {
+    if failure.fire.trigger.is_scheduled() && !failure.is_count() {
+        failure.at_ms
+    } else {
+        item.due_ms
+    }
+}
+
 /// The names of the alert rules that match a task.
 pub(super) fn matching_rules(directory: &Directory, id: &TaskId, labels: &[(String, String)]) -> Vec<String> {
     let matching = directory.rules_of_task(id, labels).into_iter();
@@ -286,212 +324,4 @@ fn period_labels(items: &[&UnfinishedWork]) -> Vec<String> {
         .filter_map(|item| item.label())
         .take(PERIODS_NAMED)
         .collect()
-}
-
-/// The health report's findings about tasks, by namespace and kind, in bounded space. Up to `TASKS_NAMED` tasks of each
-/// are listed individually, preferring recurring tasks and the oldest work. The rest are only counted.
-#[derive(Clone, Debug, Default)]
-pub struct WorkSummary(BTreeMap<(String, FindingKind), Bucket>);
-
-#[derive(Clone, Debug, Default)]
-struct Bucket {
-    listed: Vec<HealthFinding>,
-    /// The runs and periods of the tasks that are not in `listed`, counted by target and alert rules.
-    summaries: Vec<HealthFinding>,
-}
-
-impl Bucket {
-    /// The index in `summaries` of the summary for tasks like that of `finding`. `None` if a new summary is needed.
-    fn summary_index(&self, finding: &HealthFinding) -> Option<usize> {
-        let is_alike =
-            |summary: &HealthFinding| summary.target == finding.target && summary.alert_rules == finding.alert_rules;
-        let shared = (self.summaries.len() > SUMMARIES_MAX).then_some(SUMMARIES_MAX);
-        self.summaries.iter().position(is_alike).or(shared)
-    }
-
-    /// Counts `finding` in a summary of similar tasks, instead of listing its task by name.
-    ///
-    /// Each combination of target and alert rules gets a summary, up to a limit. One catch-all summary takes the rest.
-    fn add_to_summary(&mut self, finding: HealthFinding) {
-        let index = match self.summary_index(&finding) {
-            Some(index) => index,
-            None => self.start_summary(finding.kind, finding.namespace.as_deref(), finding.target),
-        };
-
-        let summary = &mut self.summaries[index];
-        summary.count += finding.count;
-        summary.has_deadline |= finding.has_deadline;
-        summary.at_most_once |= finding.at_most_once;
-        summary.reason = summary.reason.take().or(finding.reason);
-        if finding.cause.as_deref() == Some(gone::CAUSE) {
-            summary.cause = finding.cause;
-        }
-
-        // A new summary has no rules yet, and the catch-all collects the rules of all its tasks.
-        for rule in finding.alert_rules {
-            if !summary.alert_rules.contains(&rule) {
-                summary.alert_rules.push(rule);
-            }
-        }
-    }
-
-    /// Appends an empty summary for the tasks of `target`, and returns its index.
-    ///
-    /// After [`SUMMARIES_MAX`] summaries, the next one has no target. It takes all findings that match no other
-    /// summary.
-    fn start_summary(&mut self, kind: FindingKind, namespace: Option<&str>, target: Option<String>) -> usize {
-        let index = self.summaries.len();
-        let is_catch_all = index >= SUMMARIES_MAX;
-
-        let mut summary = HealthFinding::new(kind, namespace, "");
-        if !is_catch_all {
-            summary.target = target;
-        }
-        self.summaries.push(summary);
-        index
-    }
-
-    /// Subtracts the runs of `finding` from the summary that would count them, if that summary exists.
-    fn subtract_from_summary(&mut self, finding: &HealthFinding) {
-        if let Some(index) = self.summary_index(finding) {
-            let summary = &mut self.summaries[index];
-            summary.count = summary.count.saturating_sub(finding.count);
-        }
-    }
-
-    fn lists_task_of(&self, finding: &HealthFinding) -> bool {
-        self.listed.iter().any(|listed| listed.task == finding.task)
-    }
-
-    /// Lists the task of `finding` by name. If the list overflows, its last task is counted in a summary instead.
-    fn insert(&mut self, finding: HealthFinding) {
-        // A finding without a task is only a count, such as the number of failures of expired tasks.
-        if finding.task.is_none() {
-            self.add_to_summary(finding);
-            return;
-        }
-
-        let key = listing_sort_key(&finding);
-        let position = self.listed.partition_point(|listed| listing_sort_key(listed) < key);
-        self.listed.insert(position, finding);
-
-        if self.listed.len() > TASKS_NAMED
-            && let Some(displaced) = self.listed.pop()
-        {
-            self.add_to_summary(displaced);
-        }
-    }
-
-    /// The heading and the suggested `xcron` subcommand for a summary, which counts the tasks that are not listed by
-    /// name.
-    fn summary_texts(&self, summary: &HealthFinding) -> (&'static str, &'static str) {
-        match summary.kind {
-            FindingKind::Task if summary.cause.as_deref() == Some(gone::CAUSE) => (
-                "Further recurring tasks that a 410 has ended (they are named as you resume the others)",
-                "check --details",
-            ),
-            // The only other `Task` finding here is a schedule that runs too rarely, such as weekly for daily periods.
-            FindingKind::Task => ("Further tasks whose schedule is coarser than their period", "task list"),
-            FindingKind::Overdue => (
-                "Overdue runs and periods of further tasks",
-                self.subcommand_for_overdue_work(),
-            ),
-            FindingKind::Retrying => ("Runs of further tasks that are being retried", RETRY_MANY),
-            FindingKind::ExpiredFailures => (
-                "Failed runs whose tasks have expired (check their work in your own records before you resolve them)",
-                "task resolve --expired --note TEXT",
-            ),
-            // This is `OpenFailures`. The remaining kinds, such as `Node`, are never summarised.
-            _ => ("Open failures of further tasks", RETRY_MANY),
-        }
-    }
-
-    /// The `xcron` subcommand to suggest for the overdue tasks in a summary. A retry helps only if attempts have
-    /// failed. The tasks that are listed by name serve as a sample to decide that.
-    fn subcommand_for_overdue_work(&self) -> &'static str {
-        // A finding has a `reason` only if its work has failed before.
-        let has_failed_attempts = self.listed.iter().any(|finding| finding.reason.is_some());
-        if has_failed_attempts {
-            RETRY_MANY
-        } else {
-            "task list --order due"
-        }
-    }
-
-    fn total(&self) -> u64 {
-        self.listed
-            .iter()
-            .chain(&self.summaries)
-            .map(|finding| finding.count)
-            .sum()
-    }
-}
-
-/// Sorts recurring tasks before one-shots, then older work before newer work, and then by task id.
-fn listing_sort_key(finding: &HealthFinding) -> (bool, Option<Timestamp>, Option<&str>) {
-    let is_one_shot = !finding.recurring;
-    (is_one_shot, finding.since, finding.task.as_deref())
-}
-
-impl WorkSummary {
-    /// Adds the finding of one task, or the count of a finding without a task. A task that is already listed
-    /// individually is not counted again.
-    pub fn add(&mut self, finding: HealthFinding) {
-        let bucket = self.bucket_for(&finding);
-        if !bucket.lists_task_of(&finding) {
-            bucket.insert(finding);
-        }
-    }
-
-    /// Like [`Self::add`], for a task that may already be in the count of unlisted tasks. Avoids counting its runs
-    /// twice.
-    pub fn add_sighting(&mut self, finding: HealthFinding) {
-        let bucket = self.bucket_for(&finding);
-        if !bucket.lists_task_of(&finding) {
-            bucket.subtract_from_summary(&finding);
-            bucket.insert(finding);
-        }
-    }
-
-    /// The bucket for the namespace and kind of `finding`. Creates it if it does not exist yet.
-    fn bucket_for(&mut self, finding: &HealthFinding) -> &mut Bucket {
-        let Self(buckets) = self;
-        let namespace = finding.namespace.clone().unwrap_or_default();
-        buckets.entry((namespace, finding.kind)).or_default()
-    }
-
-    /// The number of overdue runs and periods in all namespaces.
-    pub fn overdue(&self) -> u64 {
-        let buckets = self.0.iter().filter(|((_, kind), _)| *kind == FindingKind::Overdue);
-        buckets.map(|(_, bucket)| bucket.total()).sum()
-    }
-
-    /// The findings of `only_namespace`, or of all namespaces. Tasks that are not listed individually get a few summary
-    /// findings per namespace and kind.
-    pub fn findings(&self, only_namespace: Option<&str>) -> Vec<HealthFinding> {
-        let Self(buckets) = self;
-        let mut findings = Vec::new();
-
-        for ((namespace, _), bucket) in buckets {
-            if only_namespace.is_some_and(|wanted| wanted != namespace) {
-                continue;
-            }
-            findings.extend_from_slice(&bucket.listed);
-
-            let summaries: Vec<&HealthFinding> = bucket.summaries.iter().filter(|summary| summary.count > 0).collect();
-            for &summary in &summaries {
-                let (heading, subcommand) = bucket.summary_texts(summary);
-                let mut finding = summary.clone();
-                // Name the target only if it is needed to tell several summaries apart.
-                finding.message = match &summary.target {
-                    Some(target) if summaries.len() > 1 => format!("{heading} at {target}: {}", summary.count),
-                    _ => format!("{heading}: {}", summary.count),
-                };
-                finding.command = Some(namespace_command(namespace, subcommand));
-                findings.push(finding);
-            }
-        }
-
-        findings
-    }
 }

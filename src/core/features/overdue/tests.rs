@@ -9,9 +9,9 @@ use crate::features::alerts::rows::Outbox;
 use crate::features::alerts::rule::Rule;
 use crate::features::alerts::rules::RuleSet;
 use crate::features::overdue::assess::{Assessment, OverdueContext};
-use crate::features::overdue::findings::WorkSummary;
 use crate::features::overdue::item::command;
 use crate::features::overdue::late::FinishedRun;
+use crate::features::overdue::summary::WorkSummary;
 use crate::op::alert::{AlertOp, OverdueReport};
 use crate::op::{Op, Reply};
 use crate::stored::encode_state;
@@ -19,6 +19,7 @@ use crate::task::overdue::OverdueMarks;
 use crate::task::testing::{once, task, view};
 use crate::task::{FireKey, RuleId, TaskView};
 use xcron_types::health::{FindingKind, HealthFinding};
+use xcron_types::json::Timestamp;
 
 const MINUTE_MS: u64 = 60_000;
 const DUE_MS: u64 = 1_000 * MINUTE_MS;
@@ -73,7 +74,53 @@ fn a_summary_names_the_recurring_task_among_many_timers_and_counts_all() {
     let findings = summary.findings(None);
     assert_eq!(
         (findings[0].task.as_deref(), findings.len(), summary.overdue()),
-        (Some("t400"), 21, 500)
+        (Some("t400"), 22, 500)
+    );
+}
+
+fn failing_job(id: &str, target: &str, began_minute: u64) -> HealthFinding {
+    let mut finding = HealthFinding::new(FindingKind::Overdue, Some("shop"), "");
+    finding.task = Some(id.to_owned());
+    finding.count = 1;
+    finding.recurring = true;
+    finding.target = Some(target.to_owned());
+    finding.began_at = Some(Timestamp::from_millis(began_minute * MINUTE_MS));
+    finding
+}
+
+#[test]
+fn hundreds_of_failing_jobs_hide_no_newer_one_none_with_periods_and_none_at_another_target() {
+    let mut clearing = failing_job("z", "http://shop", 0);
+    clearing.periods = vec!["2027-03-02".to_owned()];
+
+    for other in [
+        failing_job("z", "http://shop", 61),
+        clearing,
+        failing_job("z", "http://ledger", 60),
+    ] {
+        let mut summary = WorkSummary::default();
+        summary.add(other.clone());
+        for number in 0..500 {
+            summary.add(failing_job(&format!("job-{number}"), "http://shop", 60));
+        }
+        assert!(summary.findings(None).contains(&other), "{other:?}");
+        assert_eq!(summary.overdue(), 501);
+    }
+}
+
+#[test]
+fn a_hold_moves_no_deadline() {
+    let timer = timer();
+    let now_ms = DUE_MS + 20 * MINUTE_MS;
+    let directory = Directory {
+        firing_held_ms: Some(now_ms),
+        ..Directory::default()
+    };
+
+    let context = OverdueContext::new(now_ms, Arc::new(directory));
+    assert_eq!(
+        Assessment::new(Some(&timer.task), &timer.state, &context).overdue_count(),
+        1
     );
 }
 

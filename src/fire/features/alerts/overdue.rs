@@ -19,7 +19,7 @@ use xcron_cluster::raft::{Group, Groups};
 use xcron_cluster::router::survey::{GroupSurvey, IndexPosition, SurveyedTask, Surveys, WorkCandidate, WorkIndex};
 use xcron_core::features::alerts::rules::RuleSet;
 use xcron_core::features::overdue::assess::OverdueContext;
-use xcron_core::features::overdue::findings::WorkSummary;
+use xcron_core::features::overdue::summary::WorkSummary;
 use xcron_core::op::Op;
 use xcron_core::op::alert::{AlertOp, OverdueReport};
 use xcron_core::secondary_index::Facet;

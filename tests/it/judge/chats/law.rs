@@ -64,6 +64,7 @@ pub struct Team {
     pub namespace: String,
     pub log: Transcript,
     alerting: Alerting,
+    has_daily_jobs: bool,
     /// By `Target`.
     causes: [Cause; 2],
     /// The response during the chat's latest outage, and the tick at which that is over.
@@ -71,7 +72,7 @@ pub struct Team {
     /// Since when the team's chat has had no all-clear.
     open_since: Option<usize>,
     messages: usize,
-    /// The messages that reminders and outages of the chat justify.
+    /// The messages that reminders, outages of the chat and the names of further jobs justify.
     extra_messages: usize,
 }
 
@@ -87,6 +88,7 @@ impl Team {
             namespace,
             log: Transcript::default(),
             alerting: settings.alerting,
+            has_daily_jobs: settings.has_daily_jobs,
             causes: [shop_grace, ticks(15)].map(|grace| Cause {
                 work: Work::new(grace),
                 words: [None; 2],
@@ -246,6 +248,7 @@ impl Team {
         }
         if is_new {
             untold_since.get_or_insert(now);
+            self.extra_messages += usize::from(self.has_daily_jobs && target == Target::Ledger);
         }
 
         let Some(since) = *untold_since else { return };

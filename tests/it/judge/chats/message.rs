@@ -16,7 +16,7 @@ pub enum Status {
 }
 
 const STATUSES: [(&str, Status); 11] = [
-    ("new", Status::Failing),
+    ("new:", Status::Failing),
     ("worse", Status::Failing),
     ("failing for", Status::Failing),
     ("open for", Status::Failing),

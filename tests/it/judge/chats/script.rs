@@ -63,7 +63,7 @@ pub struct Settings {
     pub one_shots: OneShots,
     ticks_between_one_shots: usize,
     /// Twelve daily jobs, half an hour apart, instead of one job that runs every 20 minutes.
-    has_daily_jobs: bool,
+    pub has_daily_jobs: bool,
     /// Otherwise runs are retried at each tick, which costs far fewer requests.
     retries_persistently: bool,
 }

@@ -5,7 +5,7 @@ use std::mem::take;
 use crate::apply::{Batch, View};
 use crate::auxiliary::AuxKey;
 use crate::features::alerts::incidents::{IncidentLog, IncidentUpdate};
-use crate::features::alerts::message::AlertMessage;
+use crate::features::alerts::message::{AlertMessage, Readers};
 use crate::features::alerts::rows::{Mailbox, MailboxId, allocate_message_id};
 use crate::features::alerts::rules::GroupRule;
 
@@ -38,7 +38,7 @@ impl<V: View> Batch<'_, V> {
     ///
     /// Returns false and changes nothing if the rule no longer sends to the channel, the log has changed since the
     /// leader read it, or an earlier message is still unsent.
-    pub(super) fn update_incidents(&mut self, update: &IncidentUpdate) -> Result<bool, V::Error> {
+    pub(super) fn update_incidents(&mut self, update: &IncidentUpdate, readers: Readers) -> Result<bool, V::Error> {
         let mailbox_id = &update.mailbox;
         let rules = self.alert_rules()?;
         let Some(rule) = mailbox_id.rule_in(&rules) else {
@@ -64,6 +64,7 @@ impl<V: View> Batch<'_, V> {
             // Move the log's unreported events into a message, which uses up the mailbox's next message id.
             let mut message = take_events_as_message(&mut log, rule, &mut mailbox, &mailbox_key);
             message.set_notice(text.clone(), *open_incidents);
+            message.set_readers(readers);
             mailbox.message = Some(message);
         }
 

@@ -5,7 +5,7 @@ use std::mem::take;
 use crate::apply::{Batch, View};
 use crate::auxiliary::{AuxKey, AuxRow};
 use crate::features::alerts::apply::relay::{is_duplicate_batch, raft_group_id};
-use crate::features::alerts::message::{AlertEvent, EventDigest, EventKind};
+use crate::features::alerts::message::{AlertEvent, EventDigest, EventKind, Readers};
 use crate::features::alerts::rows::BatchNumber;
 use crate::features::alerts::rules::RuleSet;
 use crate::features::alerts::shared::{Addressed, EventInbox, SharedOp, SharedOutbox};
@@ -82,7 +82,8 @@ impl<V: View> Batch<'_, V> {
 
             // Group a mailbox's events into incidents.
             SharedOp::TakeEvents(mailbox) => self.move_events_to_incident_log(mailbox),
-            SharedOp::UpdateIncidents(update) => self.update_incidents(update),
+            SharedOp::UpdateIncidents(update) => self.update_incidents(update, Readers::Operators),
+            SharedOp::UpdateTeamIncidents(update) => self.update_incidents(update, Readers::Team),
 
             // A schedule is coarse if it is due less often than its period, such as weekly for daily periods. The usual
             // check for a lack of successes waits until the next run is due, which is too late for such a task.

@@ -1,12 +1,20 @@
 //! Shortens a notice about incidents until it fits a service's size limit.
 //!
-//! Quotes go first, then explanations, then the commands for single tasks, and names last. The summary always stays,
-//! because it has the totals and the commands that repair everything.
+//! Long lists of known tasks go first, then quotes, explanations, the commands for single tasks, and names. The names
+//! of new tasks go last. The summary always stays, because it has the totals and the commands that repair everything.
 
 use xcron_types::text::counted;
 
 /// Begins the line with the ids of the tasks for which an incident's headline has no room.
 pub(crate) const FURTHER_TASKS_PREFIX: &str = "Also: ";
+/// Begins the line with the ids of the tasks that have begun to fail since the previous notice.
+pub(crate) const NEW_TASKS_PREFIX: &str = "Newly affected: ";
+/// The last item of a list of ids that is incomplete.
+pub(crate) const LIST_IS_CUT: &str = "…";
+/// So many known tasks of an incident are worth more than its details.
+const FURTHER_TASKS_KEPT: usize = 10;
+/// So many new tasks are in an incident's headline.
+const NEW_TASKS_KEPT: usize = 3;
 /// Prefix for each quoted line of a response or job output, so that the line cannot be mistaken for xcron's own text.
 pub(super) const QUOTE_PREFIX: &str = "| ";
 
@@ -22,6 +30,7 @@ pub(super) fn split_command(line: &str) -> Option<(&str, &str)> {
 /// The escaped lines of one incident.
 pub(super) struct Paragraph {
     pub(super) headline: String,
+    pub(super) new_tasks: Vec<String>,
     pub(super) further_tasks: Vec<String>,
     pub(super) details: Vec<String>,
 }
@@ -31,18 +40,24 @@ struct Body {
     paragraphs: Vec<Paragraph>,
     dropped_tasks: u64,
     dropped_incidents: u64,
+    /// Whether some tasks were left out before, so that more than `dropped_tasks` are missing.
+    has_cut_list: bool,
 }
 
 /// Joins as much of the paragraphs as fits into `bytes_max`. Each paragraph begins with an empty line.
 pub(super) fn fit(paragraphs: Vec<Paragraph>, bytes_max: usize) -> String {
+    let mut ids = paragraphs
+        .iter()
+        .flat_map(|paragraph| paragraph.new_tasks.iter().chain(&paragraph.further_tasks));
     let mut body = Body {
+        has_cut_list: ids.any(|id| id == LIST_IS_CUT),
         paragraphs,
         dropped_tasks: 0,
         dropped_incidents: 0,
     };
     loop {
         let text = body.text();
-        if text.len() <= bytes_max || !body.shorten() {
+        if text.len() <= bytes_max || !body.shorten(bytes_max) {
             return text;
         }
     }
@@ -53,46 +68,65 @@ impl Body {
         let mut lines = vec![String::new()];
         for paragraph in &self.paragraphs {
             lines.push(format!("\n{}", paragraph.headline));
-            if !paragraph.further_tasks.is_empty() {
-                lines.push(format!("{FURTHER_TASKS_PREFIX}{}", paragraph.further_tasks.join(", ")));
+            for (prefix, ids) in [
+                (NEW_TASKS_PREFIX, &paragraph.new_tasks),
+                (FURTHER_TASKS_PREFIX, &paragraph.further_tasks),
+            ] {
+                if !ids.is_empty() {
+                    lines.push(format!("{prefix}{}", ids.join(", ")));
+                }
             }
             lines.extend(paragraph.details.iter().cloned());
         }
 
-        for (count, noun) in [
-            (self.dropped_tasks, "more task"),
-            (self.dropped_incidents, "more incident"),
-        ] {
-            if count > 0 {
-                lines.push(format!("\nNot shown: {}", counted(count, noun)));
-            }
+        if self.dropped_tasks > 0 {
+            let is_exact = !self.has_cut_list && self.dropped_incidents == 0;
+            let at_least = if is_exact { "" } else { "at least " };
+            lines.push(format!(
+                "\nNot shown: {at_least}{}",
+                counted(self.dropped_tasks, "more task")
+            ));
+        }
+        if self.dropped_incidents > 0 {
+            lines.push(format!(
+                "\nNot shown: {}",
+                counted(self.dropped_incidents, "more incident")
+            ));
         }
         lines.join("\n")
     }
 
     /// Drops the least useful line or name. Returns false if nothing is left.
-    fn shorten(&mut self) -> bool {
-        let has_dropped_detail = self.drop_last_detail(|line| line.starts_with(QUOTE_PREFIX))
+    fn shorten(&mut self, bytes_max: usize) -> bool {
+        // New names may push other incidents out of the message, but leave a quarter of it to headlines.
+        let new_ids = self.paragraphs.iter().flat_map(|paragraph| &paragraph.new_tasks);
+        let new_id_bytes: usize = new_ids.map(|id| id.len() + ", ".len()).sum();
+        let may_drop_new_task = 4 * new_id_bytes > 3 * bytes_max || self.paragraphs.len() == 1;
+
+        self.drop_last_id(|paragraph| &mut paragraph.further_tasks, FURTHER_TASKS_KEPT)
+            || self.drop_last_detail(|line| line.starts_with(QUOTE_PREFIX))
             || self.drop_last_detail(|line| split_command(line).is_none())
-            || self.drop_last_detail(|_| true);
-        if has_dropped_detail {
-            return true;
-        }
+            || self.drop_last_detail(|_| true)
+            || self.drop_last_id(|paragraph| &mut paragraph.further_tasks, 0)
+            || (may_drop_new_task && self.drop_last_id(|paragraph| &mut paragraph.new_tasks, NEW_TASKS_KEPT))
+            || self.drop_last_incident()
+    }
 
-        // An incident's headline is worth more than a further name in another incident.
-        let mut from_the_end = self.paragraphs.iter_mut().rev();
-        if from_the_end.any(|paragraph| paragraph.further_tasks.pop().is_some()) {
-            self.dropped_tasks += 1;
-            return true;
-        }
-
-        if self.paragraphs.pop().is_none() {
+    /// Shortens the last `list` that has more than `kept` ids.
+    fn drop_last_id(&mut self, list: fn(&mut Paragraph) -> &mut Vec<String>, kept: usize) -> bool {
+        let Some(ids) = self.paragraphs.iter_mut().map(list).rfind(|ids| ids.len() > kept) else {
             return false;
+        };
+        if ids.pop().is_some_and(|id| id != LIST_IS_CUT) {
+            self.dropped_tasks += 1;
         }
-        // Only headlines are left, and each of them counts its own further tasks.
-        self.dropped_tasks = 0;
-        self.dropped_incidents += 1;
         true
+    }
+
+    fn drop_last_incident(&mut self) -> bool {
+        let has_dropped = self.paragraphs.pop().is_some();
+        self.dropped_incidents += u64::from(has_dropped);
+        has_dropped
     }
 
     fn drop_last_detail(&mut self, may_drop: fn(&String) -> bool) -> bool {

@@ -9,7 +9,9 @@ use std::fmt::Write;
 use url::form_urlencoded::byte_serialize;
 
 use crate::features::alerts::channel::ChannelKind;
-use crate::features::alerts::channel::notice::{FURTHER_TASKS_PREFIX, Paragraph, QUOTE_PREFIX, fit, split_command};
+use crate::features::alerts::channel::notice::{
+    FURTHER_TASKS_PREFIX, NEW_TASKS_PREFIX, Paragraph, QUOTE_PREFIX, fit, split_command,
+};
 use crate::features::alerts::message::{AlertEvent, AlertMessage, EventCount, EventKind, EventRun};
 use crate::features::overdue::item::{RETRY_MANY, command};
 use crate::reason::Reason;
@@ -259,16 +261,19 @@ impl MessageWriter<'_> {
         let mut lines = text.lines();
         let mut paragraph = Paragraph {
             headline: self.sanitized_line(lines.next().unwrap_or_default(), NOTICE_LINE_BYTES),
+            new_tasks: Vec::new(),
             further_tasks: Vec::new(),
             details: Vec::new(),
         };
 
+        let split = |ids: &str| ids.split(", ").map(|id| self.sanitized(id, NAME_BYTES)).collect();
         for line in lines {
-            match line.strip_prefix(FURTHER_TASKS_PREFIX) {
-                Some(ids) => {
-                    paragraph.further_tasks = ids.split(", ").map(|id| self.sanitized(id, NAME_BYTES)).collect();
-                }
-                None => paragraph.details.push(self.sanitized_line(line, NOTICE_LINE_BYTES)),
+            if let Some(ids) = line.strip_prefix(NEW_TASKS_PREFIX) {
+                paragraph.new_tasks = split(ids);
+            } else if let Some(ids) = line.strip_prefix(FURTHER_TASKS_PREFIX) {
+                paragraph.further_tasks = split(ids);
+            } else {
+                paragraph.details.push(self.sanitized_line(line, NOTICE_LINE_BYTES));
             }
         }
         paragraph

@@ -1,34 +1,31 @@
 //! Writes one incident's paragraph of a notice: its status and headline, its findings, and the commands that help.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
-use crate::features::alerts::channel::FURTHER_TASKS_PREFIX;
-use crate::features::alerts::incidents::observation::{Observation, has_ended_task, one_line};
+use crate::features::alerts::channel::{FURTHER_TASKS_PREFIX, LIST_IS_CUT, NEW_TASKS_PREFIX};
+use crate::features::alerts::incidents::observation::one_line;
+use crate::features::alerts::incidents::part::EntryPart;
 use crate::features::alerts::incidents::subject::Subject;
-use crate::features::alerts::incidents::trouble::{MINUTE_MS, Stage, Trouble};
+use crate::features::alerts::incidents::trouble::{MINUTE_MS, Stage};
 use crate::features::overdue::item::command;
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::instant::duration;
-use xcron_types::text::{counted, thousands};
+use xcron_types::text::counted;
 
 const HEADLINE_TASKS_MAX: usize = 3;
-const HEADLINE_CAUSES_MAX: usize = 3;
-const FINDINGS_SHOWN_MAX: usize = 4;
+const HEADLINE_CAUSES_MAX: usize = 6;
+/// Maximum number of tasks in one incident that get a command of their own.
+const TASK_COMMANDS_MAX: usize = 32;
 const LINE_CHARS_MAX: usize = 600;
 const RESPONSE_LINES_MAX: usize = 6;
 
-/// How a notice shows an incident.
+/// How an incident stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EntryState {
-    New,
-    Worse,
     Failing,
     Unstable,
     /// Work is left, but nothing new fails.
     Stuck,
-    /// The incident has just become `Stuck`, because runs succeed again.
-    WorksAgain,
     /// Nothing is seen to be left, but not for long enough, or a part of the health report could not be read.
     Unconfirmed,
     /// Something has happened, and has left nothing to do.
@@ -40,7 +37,11 @@ pub(super) enum EntryState {
 
 impl EntryState {
     pub(super) fn says_failing(self) -> bool {
-        matches!(self, Self::New | Self::Worse | Self::Failing | Self::Unstable)
+        matches!(self, Self::Failing | Self::Unstable)
+    }
+
+    pub(super) fn is_open(self) -> bool {
+        !self.has_ended() && self != Self::Transient
     }
 
     pub(super) fn has_ended(self) -> bool {
@@ -48,87 +49,21 @@ impl EntryState {
     }
 }
 
-/// One subject of an incident.
-#[derive(Debug)]
-pub(super) struct EntryPart {
-    trouble: Trouble,
-    observation: Observation,
+/// What has changed in an incident since the previous notice. It affects only the wording and the order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum News {
+    None,
+    Opened,
+    /// More work is unfinished than the previous notice has said.
+    Worse,
+    RunsSucceed,
+    Other,
 }
 
-impl EntryPart {
-    pub(super) fn new(trouble: &Trouble, observation: &Observation) -> Self {
-        let mut observation = observation.clone();
-        observation.fill_in_missing_node_addresses(&trouble.absent_nodes);
-        Self {
-            trouble: trouble.clone(),
-            observation,
-        }
-    }
-
-    fn is_task(&self) -> bool {
-        matches!(self.trouble.subject, Subject::Task(_))
-    }
-
-    /// Lower ranks are shown first.
-    fn rank(&self) -> u8 {
-        match self.trouble.subject {
-            Subject::Task(_) if self.observation.has_periods() => 0,
-            Subject::Task(_) => 1,
-            Subject::HealthProblem(_) if self.observation.is_critical() => 2,
-            Subject::Target(_) => 3,
-            Subject::HealthProblem(_) | Subject::Others => 4,
-        }
-    }
-
-    /// Says what is wrong with the subject, such as `clearing is overdue` or `105 overdue`.
-    fn description(&self) -> String {
-        let Trouble { label, last_event, .. } = &self.trouble;
-        let findings: Vec<&HealthFinding> = self.observation.findings.iter().collect();
-        if !self.observation.is_ongoing() && last_event.is_empty() {
-            return format!("{label}: briefly unfinished");
-        }
-        if findings.is_empty() {
-            return if last_event.is_empty() { label } else { last_event }.clone();
-        }
-
-        let has_failed = |finding: &&HealthFinding| {
-            finding.kind == FindingKind::OpenFailures && finding.cause.as_deref() != Some("parent")
-        };
-        match self.trouble.subject {
-            // A problem's label is its description, which can change. The observation has the latest one.
-            Subject::HealthProblem(_) => self.observation.label.clone(),
-            Subject::Task(_) if findings.iter().copied().any(has_ended_task) => format!("{label} no longer runs"),
-            Subject::Task(_) if findings.iter().any(has_failed) => format!("{label} failed"),
-            Subject::Task(_) => format!("{label} is overdue"),
-            Subject::Target(_) => match findings
-                .iter()
-                .find_map(|finding| finding.name.as_ref().or(finding.task.as_ref()))
-            {
-                Some(example) => format!("{}, such as {},", totals(&findings), one_line(example, 64)),
-                None => totals(&findings),
-            },
-            Subject::Others => format!("{label}: {}", totals(&findings)),
-        }
-    }
-
-    /// One example of each cause and reason, because each needs another command or another repair.
-    fn distinct_findings(&self) -> Vec<&HealthFinding> {
-        let mut distinct: Vec<&HealthFinding> = Vec::new();
-        for finding in &self.observation.findings {
-            let is_repeat = distinct.iter().any(|other| {
-                if self.trouble.is_health_problem() {
-                    other.message == finding.message
-                } else {
-                    // A finding without a task only sums up the runs of further tasks.
-                    finding.task.is_none() || (other.cause == finding.cause && other.reason == finding.reason)
-                }
-            });
-            if !is_repeat && distinct.len() < FINDINGS_SHOWN_MAX {
-                distinct.push(finding);
-            }
-        }
-        distinct
-    }
+/// The number of task ids for which a notice still has room.
+pub(super) struct NameBudget {
+    pub(super) new_tasks: usize,
+    pub(super) further_tasks: usize,
 }
 
 /// One incident in a notice.
@@ -136,28 +71,34 @@ impl EntryPart {
 pub struct NoticeEntry {
     subject: Subject,
     pub(super) state: EntryState,
-    /// Whether the entry says something that the chat does not know yet.
-    pub(super) is_news: bool,
+    news: News,
     /// Never empty. The most important part is first.
     parts: Vec<EntryPart>,
     response: String,
 }
 
 impl NoticeEntry {
-    pub(super) fn new(subject: Subject, state: EntryState, has_news: bool, mut parts: Vec<EntryPart>) -> Self {
-        // While other work is left, the subjects that have recovered need no words.
+    pub(super) fn new(subject: Subject, state: EntryState, news: News, mut parts: Vec<EntryPart>) -> Self {
+        // While other work is left, the subjects that have recovered need no words, unless they were never named.
         if parts.iter().any(|part| part.observation.is_ongoing()) {
-            parts.retain(|part| part.observation.is_ongoing() || part.trouble.stage == Stage::ReportedTransient);
+            parts.retain(|part| {
+                part.observation.is_ongoing() || part.is_new_task || part.trouble.stage == Stage::ReportedTransient
+            });
         }
-        parts.sort_by_key(|part| (part.rank(), Reverse(part.trouble.last_failure_ms)));
+        parts.sort_by_key(EntryPart::sort_key);
 
         Self {
             subject,
             state,
-            is_news: has_news || state.has_ended() || matches!(state, EntryState::WorksAgain | EntryState::Transient),
+            news,
             parts,
             response: String::new(),
         }
+    }
+
+    /// Whether the entry says something that the chat does not know yet.
+    pub(super) fn is_news(&self) -> bool {
+        self.news != News::None
     }
 
     /// The finding that names the task whose last response the notice should quote.
@@ -177,7 +118,7 @@ impl NoticeEntry {
     pub fn newly_unheard_rule(&self) -> Option<(&str, &str)> {
         let channel = self
             .findings()
-            .find(|finding| self.is_news && finding.kind == FindingKind::Channel)?;
+            .find(|finding| self.is_news() && finding.kind == FindingKind::Channel)?;
         Some((channel.namespace.as_ref()?, channel.alert_rules.first()?))
     }
 
@@ -190,17 +131,16 @@ impl NoticeEntry {
     }
 
     pub(super) fn is_open(&self) -> bool {
-        !self.state.has_ended() && self.state != EntryState::Transient
+        self.state.is_open()
     }
 
     /// Sorts bad news first, so that a shortened notice keeps it, and ended incidents last.
     pub(super) fn sort_key(&self) -> (bool, bool, u8) {
-        (self.state.has_ended(), !self.is_news, self.parts[0].rank())
+        (self.state.has_ended(), !self.is_news(), self.parts[0].rank())
     }
 
-    /// The recurring tasks for which the headline has no room.
-    fn further_tasks(&self) -> impl Iterator<Item = &EntryPart> {
-        self.parts.iter().filter(|part| part.is_task()).skip(HEADLINE_TASKS_MAX)
+    fn tasks(&self) -> impl Iterator<Item = &EntryPart> {
+        self.parts.iter().filter(|part| part.is_task())
     }
 
     /// Names the work, its target and the cause, as in `clearing is overdue at ledger:8080 (http_500)`.
@@ -209,13 +149,22 @@ impl NoticeEntry {
         let describe = |part: &EntryPart| match part.trouble.subject {
             Subject::Target(_) if is_nothing_left => "runs".to_owned(),
             _ if is_nothing_left => part.trouble.label.clone(),
-            _ => part.description(),
+            _ => match self.own_namespace_of(part, rule_namespace) {
+                Some(namespace) => format!("{} in namespace {namespace}", part.description()),
+                None => part.description(),
+            },
         };
 
-        let tasks = self.parts.iter().filter(|part| part.is_task());
-        let mut work: Vec<String> = tasks.take(HEADLINE_TASKS_MAX).map(describe).collect();
-        if let count @ 1.. = self.further_tasks().count() {
-            work.push(counted(count as u64, "more task"));
+        let mut work: Vec<String> = self.tasks().take(HEADLINE_TASKS_MAX).map(describe).collect();
+        if let count @ 1.. = self.tasks().skip(HEADLINE_TASKS_MAX).count() {
+            // Once nothing is left, the number of tasks that were counted with their target is unknown.
+            let may_hide_tasks = |part: &EntryPart| part.has_unlisted_tasks() || (is_nothing_left && !part.is_task());
+            let at_least = if self.parts.iter().any(may_hide_tasks) {
+                "at least "
+            } else {
+                ""
+            };
+            work.push(format!("{at_least}{}", counted(count as u64, "more task")));
         }
         work.extend(self.parts.iter().filter(|part| !part.is_task()).map(describe));
 
@@ -242,9 +191,9 @@ impl NoticeEntry {
     /// The incident's part of the notice's title.
     pub(super) fn title(&self, rule_namespace: &str) -> String {
         let prefix = match self.state {
-            EntryState::New | EntryState::Worse | EntryState::Failing | EntryState::Stuck | EntryState::Transient => "",
+            EntryState::Stuck if self.news == News::RunsSucceed => "runs succeed again, but work is left: ",
+            EntryState::Failing | EntryState::Stuck | EntryState::Transient => "",
             EntryState::Unstable => "unstable: ",
-            EntryState::WorksAgain => "runs succeed again, but work is left: ",
             EntryState::Unconfirmed => "probably over: ",
             EntryState::Cleared => "resolved: ",
             EntryState::NoLongerFollowed => "no longer followed: ",
@@ -252,33 +201,69 @@ impl NoticeEntry {
         format!("{prefix}{}", self.headline(rule_namespace))
     }
 
-    /// The lines that even a short paragraph has: the status with the headline, and the names of further tasks.
-    pub(super) fn heading(&self, rule_namespace: &str, now_ms: u64) -> Vec<String> {
+    /// The words before the headline, such as `Stuck for 2h`.
+    fn status(&self, now_ms: u64) -> String {
         let began_ms = self.parts.iter().map(|part| part.trouble.began_ms).min();
         let age_minutes = now_ms.saturating_sub(began_ms.unwrap_or(now_ms)) / MINUTE_MS;
         let age = duration(age_minutes.max(1) * MINUTE_MS);
 
         let is_unstable = self.parts.iter().any(|part| part.trouble.is_unstable());
-        let status = match self.state {
-            EntryState::New => "New".to_owned(),
-            EntryState::Worse => format!("Worse, open for {age}"),
+        match self.state {
+            EntryState::Failing if self.news == News::Opened => "New".to_owned(),
+            EntryState::Failing if self.news == News::Worse => format!("Worse, open for {age}"),
             EntryState::Failing if matches!(self.subject, Subject::HealthProblem(_)) => format!("Open for {age}"),
             EntryState::Failing => format!("Failing for {age}"),
             EntryState::Unstable => format!("Unstable for {age}"),
-            EntryState::Stuck | EntryState::WorksAgain => format!("Stuck for {age}"),
+            EntryState::Stuck => format!("Stuck for {age}"),
             EntryState::Unconfirmed => "Not confirmed as over yet".to_owned(),
             EntryState::Transient if is_unstable => format!("Unstable for {age}"),
             EntryState::Transient => "Happened".to_owned(),
             EntryState::Cleared => "Resolved".to_owned(),
             EntryState::NoLongerFollowed => "No longer followed".to_owned(),
-        };
+        }
+    }
 
-        let mut lines = vec![format!("{status}: {}", self.headline(rule_namespace))];
-        let further: Vec<&str> = self.further_tasks().map(|part| part.trouble.subject.name()).collect();
+    /// The lines that even a short paragraph has: the status with the headline, and the ids of the tasks.
+    pub(super) fn heading(&self, rule_namespace: &str, budget: &mut NameBudget, now_ms: u64) -> Vec<String> {
+        let mut lines = vec![format!("{}: {}", self.status(now_ms), self.headline(rule_namespace))];
+
+        // The headline is enough if it names all new tasks, and no others.
+        let new: Vec<&EntryPart> = self.parts.iter().filter(|part| part.is_new_task).collect();
+        if new.len() > HEADLINE_TASKS_MAX || (!new.is_empty() && new.len() < self.tasks().count()) {
+            let ids = self.list(&new, &mut budget.new_tasks, rule_namespace);
+            lines.push(format!("{NEW_TASKS_PREFIX}{ids}"));
+        }
+
+        let further: Vec<&EntryPart> = self.tasks().skip(HEADLINE_TASKS_MAX.max(new.len())).collect();
         if !further.is_empty() {
-            lines.push(format!("{FURTHER_TASKS_PREFIX}{}", further.join(", ")));
+            let ids = self.list(&further, &mut budget.further_tasks, rule_namespace);
+            lines.push(format!("{FURTHER_TASKS_PREFIX}{ids}"));
         }
         lines
+    }
+
+    /// Lists the ids of as many tasks as `budget` allows, and subtracts them from it.
+    fn list(&self, tasks: &[&EntryPart], budget: &mut usize, rule_namespace: &str) -> String {
+        let mut ids = Vec::new();
+        for part in tasks.iter().take(*budget) {
+            let subject = &part.trouble.subject;
+            match self.own_namespace_of(part, rule_namespace) {
+                Some(namespace) => ids.push(format!("{namespace}/{}", subject.name())),
+                None => ids.push(subject.name().to_owned()),
+            }
+        }
+
+        *budget -= ids.len();
+        if ids.len() < tasks.len() || self.parts.iter().any(EntryPart::has_unlisted_tasks) {
+            ids.push(LIST_IS_CUT.to_owned());
+        }
+        ids.join(", ")
+    }
+
+    /// The namespace of a part, if that is not the one of the whole incident.
+    fn own_namespace_of<'p>(&self, part: &'p EntryPart, rule_namespace: &str) -> Option<&'p str> {
+        let namespace = part.trouble.subject.other_namespace(rule_namespace);
+        namespace.filter(|_| self.subject == Subject::Others)
     }
 
     /// The rest of the paragraph: the findings with their commands, and the receiver's response.
@@ -300,6 +285,9 @@ impl NoticeEntry {
         for (index, part) in self.parts.iter().enumerate() {
             if index < HEADLINE_TASKS_MAX || !part.is_task() {
                 add_details(&mut lines, part, rule_namespace);
+                continue;
+            }
+            if index >= TASK_COMMANDS_MAX {
                 continue;
             }
             // The notice ends with one command that retries the runs of all tasks.
@@ -329,14 +317,10 @@ impl NoticeEntry {
     }
 }
 
-/// Whether the text of a notice may be about other namespaces than its rule's. A notice is stored only as text.
-pub fn may_name_other_namespace(notice: &str) -> bool {
-    let mut own_lines = notice.lines().filter(|line| !line.starts_with('|'));
-    own_lines.any(|line| line.contains(" in namespace "))
-}
-
 fn add_details(lines: &mut Vec<String>, part: &EntryPart, rule_namespace: &str) {
-    let EntryPart { trouble, observation } = part;
+    let EntryPart {
+        trouble, observation, ..
+    } = part;
     let namespace = trouble
         .subject
         .other_namespace(rule_namespace)
@@ -391,36 +375,4 @@ fn add_commands(lines: &mut Vec<String>, finding: &HealthFinding) {
 pub(super) fn can_retry_help(finding: &HealthFinding) -> bool {
     let is_about_runs = matches!(finding.kind, FindingKind::Overdue | FindingKind::OpenFailures);
     is_about_runs && finding.reason.is_some() && finding.cause.as_deref() != Some("in_doubt")
-}
-
-/// Counts the unfinished runs, as in `105 overdue, 1 failed`. Empty if there are none.
-pub(super) fn totals(findings: &[&HealthFinding]) -> String {
-    let mut overdue = 0;
-    let mut failed = 0;
-    let mut periods = BTreeSet::new();
-    let mut counted_twice = 0;
-
-    for finding in findings {
-        match finding.kind {
-            FindingKind::Overdue => overdue += finding.count,
-            // A period that has waited too long for its parent is listed as a failure, but has not run.
-            FindingKind::OpenFailures if finding.cause.as_deref() == Some("parent") => overdue += finding.count,
-            FindingKind::OpenFailures => failed += finding.count,
-            _ => continue,
-        }
-        // A failed period also becomes overdue.
-        for period in &finding.periods {
-            if !periods.insert((&finding.namespace, &finding.task, period)) {
-                counted_twice += 1;
-            }
-        }
-    }
-
-    let mut parts = Vec::new();
-    for (count, word) in [(overdue.saturating_sub(counted_twice), "overdue"), (failed, "failed")] {
-        if count > 0 {
-            parts.push(format!("{} {word}", thousands(count)));
-        }
-    }
-    parts.join(", ")
 }

@@ -2,16 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::features::alerts::incidents::entry::{EntryPart, EntryState, NoticeEntry};
+use crate::features::alerts::incidents::entry::{EntryState, News, NoticeEntry};
 use crate::features::alerts::incidents::observation::Observations;
+use crate::features::alerts::incidents::part::EntryPart;
 use crate::features::alerts::incidents::subject::Subject;
 use crate::features::alerts::incidents::trouble::{NON_URGENT_DELAY_MS, SETTLE_MS, Stage, Trouble};
 
 /// What a notice does besides reporting news.
 #[derive(Clone, Copy)]
 pub(super) struct Occasion {
-    /// The time of the previous notice, if a reminder is due.
-    pub(super) reminder_after_ms: Option<u64>,
+    pub(super) previous_notice_ms: u64,
+    pub(super) is_reminder: bool,
     /// Whether the previous notice may not have arrived, so that this one must stand in for it.
     pub(super) is_repeat: bool,
 }
@@ -40,8 +41,31 @@ impl<'log> Incident<'log> {
         troubles.filter(|trouble| trouble.stage == Stage::ReportedOngoing)
     }
 
-    fn is_open(&self) -> bool {
+    pub(super) fn is_open(&self) -> bool {
         self.reported().next().is_some()
+    }
+
+    /// Gives all troubles the incident's age, which then stays when the oldest of them ends.
+    pub(super) fn share_age(&mut self) {
+        let Some(began_ms) = self.reported().map(|trouble| trouble.began_ms).min() else {
+            return;
+        };
+        for trouble in &mut self.troubles {
+            if trouble.stage != Stage::Over {
+                trouble.began_ms = began_ms;
+            }
+        }
+    }
+
+    /// The causes of the failures that the chat has been told of, and that still last.
+    pub(super) fn known_causes(&self, now_ms: u64) -> BTreeSet<String> {
+        let failing = self.reported().filter(|trouble| trouble.is_failing(now_ms));
+        failing.flat_map(|trouble| &trouble.causes).cloned().collect()
+    }
+
+    /// The amount of unfinished work that the chat was last told of.
+    fn reported_amount(&self) -> u64 {
+        self.reported().map(|trouble| trouble.reported_severity).sum()
     }
 
     /// Gives each subject that begins to fail the target's latest recovery. A target that comes and goes is then called
@@ -120,13 +144,16 @@ impl<'log> Incident<'log> {
         now_ms: u64,
     ) -> Option<NoticeEntry> {
         let was_open = self.is_open();
+        let amount_before = self.reported_amount();
         let mut has_news = false;
         let mut parts = Vec::new();
 
         for trouble in &mut self.troubles {
             let observation = observations.of(&trouble.subject);
             let has_events = trouble.has_unreported_events;
-            let is_news = trouble.mark_reported(observation, now_ms);
+            let has_begun_failing =
+                trouble.stage != Stage::ReportedOngoing || trouble.failing_since_ms > Some(occasion.previous_notice_ms);
+            let is_news = trouble.mark_reported(observation, observations.is_report_complete, now_ms);
             let is_shown = match trouble.stage {
                 Stage::ReportedOngoing => true,
                 Stage::ReportedTransient => is_news || has_events || occasion.is_repeat,
@@ -135,20 +162,26 @@ impl<'log> Incident<'log> {
 
             has_news |= is_news;
             if is_shown {
-                parts.push(EntryPart::new(trouble, observation));
+                parts.extend(EntryPart::all_of(trouble, observation, is_news && has_begun_failing));
             }
+            trouble.mark_members_named(observation);
         }
         if parts.is_empty() {
             return None;
         }
 
-        let state = match self.state(observations, occasion, now_ms) {
-            EntryState::Failing if !was_open => EntryState::New,
-            EntryState::Failing if has_news => EntryState::Worse,
-            state => state,
+        let state = self.state(observations, occasion, now_ms);
+        let has_grown = amount_before > 0 && self.reported_amount() > amount_before;
+        let news = match state {
+            EntryState::Failing if !was_open => News::Opened,
+            EntryState::Failing if has_news && has_grown => News::Worse,
+            EntryState::Stuck if self.works_again(observations, now_ms) => News::RunsSucceed,
+            _ if has_news || !state.is_open() => News::Other,
+            _ => News::None,
         };
+
         self.record_last_word(state, observations, now_ms);
-        Some(NoticeEntry::new(self.subject, state, has_news, parts))
+        Some(NoticeEntry::new(self.subject, state, news, parts))
     }
 
     fn state(&self, observations: &Observations, occasion: Occasion, now_ms: u64) -> EntryState {
@@ -170,7 +203,7 @@ impl<'log> Incident<'log> {
             return EntryState::Cleared;
         }
         if self.works_again(observations, now_ms) {
-            return EntryState::WorksAgain;
+            return EntryState::Stuck;
         }
 
         let failing: Vec<&Trouble> = self.reported().filter(|trouble| trouble.is_failing(now_ms)).collect();
@@ -186,7 +219,11 @@ impl<'log> Incident<'log> {
 
         // A target that gets no other runs shows neither a recovery nor an outage. So a reminder says "failing" only if
         // more work has failed since about the previous notice.
-        let recent_ms = occasion.reminder_after_ms.map_or(0, |after_ms| after_ms + SETTLE_MS);
+        let recent_ms = if occasion.is_reminder {
+            occasion.previous_notice_ms + SETTLE_MS
+        } else {
+            0
+        };
         let is_failing = failing
             .iter()
             .any(|trouble| trouble.is_health_problem() || trouble.last_failure_ms >= recent_ms);

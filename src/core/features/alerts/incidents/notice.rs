@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::features::alerts::channel::word;
-use crate::features::alerts::incidents::entry::{EntryState, NoticeEntry, can_retry_help, totals};
+use crate::features::alerts::incidents::entry::{EntryState, NameBudget, NoticeEntry, can_retry_help};
 use crate::features::alerts::incidents::observation::Observations;
+use crate::features::alerts::incidents::totals::totals;
 use crate::features::alerts::message::EventKind;
 use crate::features::overdue::item::command;
 use xcron_types::health::{FindingKind, HealthFinding};
@@ -15,6 +16,9 @@ use xcron_types::text::{counted, thousands};
 
 /// The number of incidents that get a whole paragraph. The others get only a heading.
 const DETAILED_MAX: usize = 8;
+/// Maximum numbers of task ids in the lists of a whole notice.
+const NEW_TASKS_MAX: usize = 200;
+const FURTHER_TASKS_MAX: usize = 64;
 /// Maximum number of commands in the summary, which is never shortened.
 const BULK_COMMANDS_MAX: usize = 4;
 
@@ -24,6 +28,8 @@ pub struct Notice {
     entries: Vec<NoticeEntry>,
     namespace: String,
     retry_command: Option<String>,
+    /// Whether the notice was written from what the namespace's own tokens may see.
+    pub(super) is_for_team: bool,
     /// The number of events of each kind since the previous notice.
     events: BTreeMap<EventKind, u64>,
     now_ms: u64,
@@ -40,6 +46,7 @@ impl Notice {
         entries.sort_by_key(NoticeEntry::sort_key);
         Self {
             entries,
+            is_for_team: !observations.covers_cluster,
             namespace: observations.namespace,
             retry_command: observations.retry_command,
             events,
@@ -58,8 +65,12 @@ impl Notice {
 
     pub(super) fn text(&self) -> String {
         let mut paragraphs = vec![format!("xcron: {}", self.title())];
+        let mut budget = NameBudget {
+            new_tasks: NEW_TASKS_MAX,
+            further_tasks: FURTHER_TASKS_MAX,
+        };
         for (index, entry) in self.entries.iter().enumerate() {
-            let mut lines = entry.heading(&self.namespace, self.now_ms);
+            let mut lines = entry.heading(&self.namespace, &mut budget, self.now_ms);
             if index < DETAILED_MAX {
                 lines.extend(entry.details(&self.namespace));
             }
@@ -78,8 +89,8 @@ impl Notice {
 
         // If the channel already knows all about the first incident, also name the first one that has changed.
         let mut parts = vec![first.title(&self.namespace)];
-        if !first.is_news
-            && let Some(news) = self.entries.iter().find(|entry| entry.is_news)
+        if !first.is_news()
+            && let Some(news) = self.entries.iter().find(|entry| entry.is_news())
         {
             parts.push(news.title(&self.namespace));
         }

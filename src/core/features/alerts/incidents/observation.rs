@@ -1,15 +1,22 @@
 //! Sorts the health report's findings and a rule's events by their subjects.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod events;
 
-use crate::features::alerts::channel::{headline, word};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use crate::features::alerts::channel::headline;
 use crate::features::alerts::coverage::{dead_channels, has_fallback_rule, is_unwatched};
 use crate::features::alerts::event;
 use crate::features::alerts::incidents::evidence::Evidence;
-use crate::features::alerts::incidents::subject::{Subject, key};
-use crate::features::alerts::message::{AlertEvent, EventCount, EventDigest, EventKind};
+use crate::features::alerts::incidents::part::counts_unlisted_tasks;
+use crate::features::alerts::incidents::subject::{Subject, is_absent_node, key};
+use crate::features::alerts::message::{AlertEvent, EventDigest};
 use crate::features::alerts::sending::settings_hash;
+use crate::features::overdue::assess::{Assessment, OverdueContext};
 use crate::task::{Definition, RuleId, TaskState, TaskView, Trigger, Verdict};
+use xcron_types::cluster::ClusterProblem;
 use xcron_types::health::{FindingKind, FindingSeverity, HealthFinding};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::json::Timestamp;
@@ -20,6 +27,10 @@ const CRITICAL_WAIT_MS: u64 = 60_000;
 const WARNING_WAIT_MS: u64 = 10 * 60_000;
 /// The severity of a critical finding, which exceeds that of any number of warnings.
 const CRITICAL_SEVERITY: u64 = 1 << 20;
+/// The severity of an absent node, which exceeds that of the warnings that it causes.
+const ABSENT_NODE_SEVERITY: u64 = 1 << 10;
+/// Maximum number of tasks that a review reads only for their names.
+const NEW_TASKS_READ_MAX: usize = 48;
 /// A task that has failed this recently has recovered only after two successes in a row.
 const RECENT_FAILURE_MS: u64 = 3 * 3_600_000;
 const LABEL_CHARS_MAX: usize = 160;
@@ -43,6 +54,12 @@ pub(super) struct Observation {
     /// Whether the observation meets the rule's conditions. Otherwise it only keeps an open incident from ending.
     pub(super) opens_incident: bool,
     pub(super) findings: Vec<HealthFinding>,
+    /// The recurring tasks among `findings` that have no trouble of their own, the most important first.
+    pub(super) members: Vec<(Subject, Observation)>,
+    /// When a recurring task last began to fail. 0 if that is unknown.
+    pub(super) began_ms: u64,
+    /// Whether the log has a trouble for the subject.
+    is_tracked: bool,
     /// The latest of the rule's new events.
     pub(super) event: Option<AlertEvent>,
     /// A new event in words, if no sample of it is known.
@@ -50,12 +67,12 @@ pub(super) struct Observation {
     /// Why work is unfinished, such as `http_502`. A cause that the chat does not know is news.
     pub(super) causes: BTreeSet<String>,
     /// The scheme, host and port of a task's callback.
-    target: Option<String>,
+    pub(super) target: Option<String>,
     /// When a run of the task, or any run at the target, last succeeded. 0 if that is unknown.
     pub(super) last_success_ms: u64,
     /// When a run of the task last failed. 0 if that is unknown.
     pub(super) last_failure_ms: u64,
-    /// For a task that raises no events for this rule, the number of failures in a row that opens an incident.
+    /// For a task with open failures, the number of failures in a row that opens an incident.
     failures_needed: Option<u32>,
     /// Whether the task has not recovered yet, although the health report has nothing about it.
     is_unrecovered: bool,
@@ -69,6 +86,11 @@ impl Observation {
     /// Whether something is left to do, as opposed to an event that has passed.
     pub(super) fn is_ongoing(&self) -> bool {
         !self.findings.is_empty() || self.is_unrecovered
+    }
+
+    /// Whether a task has just raised an event, or has begun to fail after `new_after_ms`.
+    pub(super) fn is_new(&self, new_after_ms: u64) -> bool {
+        self.opens_incident && (self.event.is_some() || self.began_ms > new_after_ms)
     }
 
     pub(super) fn has_periods(&self) -> bool {
@@ -109,15 +131,22 @@ impl Observation {
         }
     }
 
-    /// How bad the trouble is: the number of unfinished runs, or of findings.
+    /// How bad the trouble is. Like [`Self::amount`], but at least 1 while something is left to do.
     pub(super) fn severity(&self) -> u64 {
-        let severity_of = |finding: &HealthFinding| match finding.kind {
+        self.amount().max(self.is_ongoing().into())
+    }
+
+    /// The number of unfinished runs, or the weighted number of other findings.
+    pub(super) fn amount(&self) -> u64 {
+        let has_absent_node = self.findings.iter().any(is_absent_node);
+        let amount_of = |finding: &HealthFinding| match finding.kind {
             FindingKind::Overdue | FindingKind::OpenFailures => finding.count,
             _ if finding.severity == FindingSeverity::Critical => CRITICAL_SEVERITY,
+            _ if is_absent_node(finding) => ABSENT_NODE_SEVERITY,
+            _ if has_absent_node && follows_from_absent_node(finding) => 0,
             _ => 1,
         };
-        let total: u64 = self.findings.iter().map(severity_of).sum();
-        total.max(self.is_ongoing().into())
+        self.findings.iter().map(amount_of).sum()
     }
 
     pub(super) fn last_event(&self) -> Option<String> {
@@ -137,6 +166,10 @@ impl Observation {
 
     fn add_runs(&mut self, finding: &HealthFinding) {
         self.target.clone_from(&finding.target);
+        if finding.recurring {
+            let began_ms = finding.began_at.or(finding.since).map_or(0, Timestamp::as_millis);
+            self.began_ms = self.began_ms.max(began_ms);
+        }
         if finding.has_deadline {
             self.causes.insert(AFFECTS_DEADLINE.to_owned());
         }
@@ -169,6 +202,12 @@ pub struct Observations {
     successes: BTreeMap<Subject, u64>,
     /// Whether everything could be read, so that an absent trouble is known to be gone.
     pub(super) is_report_complete: bool,
+    /// The namespaces in which the health report has more failing recurring tasks than it names.
+    namespaces_with_unlisted_tasks: BTreeSet<String>,
+    /// The namespaces in which the health report has more failing targets than it names.
+    namespaces_with_unlisted_targets: BTreeSet<String>,
+    pub(super) are_runs_on_hold: bool,
+    pub(super) covers_cluster: bool,
     pub(super) sees_all_namespaces: bool,
     pub(super) late_runs_seen_until_ms: u64,
     /// A hash of the channel's settings.
@@ -183,8 +222,11 @@ impl Observations {
     pub(super) fn new(evidence: &Evidence<'_>, events: &EventDigest, late_runs_seen_until_ms: u64) -> Self {
         let Evidence { rule, directory, .. } = evidence;
         let channel = directory.channels.get(&evidence.mailbox.channel_key());
+        let covers_cluster = rule.covers_cluster(evidence.rule_namespace());
         let mut observations = Self {
             is_report_complete: true,
+            are_runs_on_hold: directory.holds_firing(),
+            covers_cluster,
             sees_all_namespaces: rule.sees_all_namespaces(evidence.rule_namespace(), directory),
             late_runs_seen_until_ms,
             room: channel.map_or(0, settings_hash),
@@ -198,7 +240,6 @@ impl Observations {
             observations.successes.insert(subject, *at_ms);
         }
 
-        let covers_cluster = rule.covers_cluster(evidence.rule_namespace());
         let dead_channels = dead_channels(evidence.findings, evidence.now_ms);
         for finding in evidence.findings {
             let is_old = finding.kind == FindingKind::FinishedLate
@@ -214,6 +255,12 @@ impl Observations {
                 observations.add_finding(evidence, finding, is_fallback);
             } else if is_fallback && finding.needs_attention() {
                 observations.add_hidden_finding(evidence, finding.kind);
+            }
+        }
+
+        if !observations.is_report_complete {
+            for finding in observations.by_subject.values_mut().flat_map(|seen| &mut seen.findings) {
+                finding.at_least = true;
             }
         }
 
@@ -259,24 +306,22 @@ impl Observations {
         }
     }
 
-    /// The ids of the tasks in the rule's namespace that the caller must read, and pass to [`Self::add_task`].
-    pub fn tasks(&self) -> Vec<String> {
-        let own = self.all_tasks().filter(|(namespace, _)| *namespace == self.namespace);
-        own.map(|(_, id)| id.to_owned()).collect()
-    }
-
-    /// Like [`Self::tasks`], but has the namespace and the id of each task, in all namespaces.
-    pub fn all_tasks(&self) -> impl Iterator<Item = (&str, &str)> {
-        let tasks = self
-            .by_subject
-            .keys()
-            .filter(|subject| matches!(subject, Subject::Task(_)));
-        tasks.map(|task| {
-            (
-                task.other_namespace(&self.namespace).unwrap_or(&self.namespace),
-                task.name(),
-            )
-        })
+    /// The namespace and the id of each task that the caller must read, and pass to [`Self::add_task`].
+    pub fn tasks_to_read(&self) -> Vec<(&str, &str)> {
+        let mut tasks = Vec::new();
+        let mut new_tasks = 0;
+        for subject in self.subjects().into_iter().filter(|subject| subject.is_task()) {
+            let observation = self.of(subject);
+            if observation.opens_incident && !observation.is_tracked {
+                new_tasks += 1;
+                if new_tasks > NEW_TASKS_READ_MAX {
+                    continue;
+                }
+            }
+            let namespace = subject.other_namespace(&self.namespace).unwrap_or(&self.namespace);
+            tasks.push((namespace, subject.name()));
+        }
+        tasks
     }
 
     /// Completes the observation about a task from its stored definition and state: its display name, whether its
@@ -305,11 +350,17 @@ impl Observations {
         observation.target = Some(event::target(&definition.callback.url));
         if let Some(needed) = observation.failures_needed {
             observation.opens_incident |= state.consecutive_failures() >= needed;
+            if needed > 1 && state.consecutive_failures() == needed {
+                observation.began_ms = observation.began_ms.max(observation.last_failure_ms);
+            }
         }
 
         // A task that has not recovered keeps its incident open, even if the health report no longer mentions it.
-        observation.is_unrecovered =
-            !self.unreported_subjects.contains(&subject) && is_unrecovered(state, definition, rule, now_ms);
+        let may_be_unlisted = self.namespaces_with_unlisted_tasks.contains(task.id.namespace());
+        let context = OverdueContext::new(now_ms, Arc::default());
+        let is_unlisted = may_be_unlisted && Assessment::new(Some(task), state, &context).overdue_count() > 0;
+        observation.is_unrecovered = !self.unreported_subjects.contains(&subject)
+            && (is_unlisted || is_unrecovered(state, definition, rule, now_ms));
     }
 
     /// Records that a task could not be read.
@@ -317,9 +368,20 @@ impl Observations {
         self.is_report_complete = false;
     }
 
-    /// Makes [`Self::tasks`] include the task of a stored trouble, even if nothing else mentions it.
-    pub(super) fn expect(&mut self, subject: &Subject) {
-        self.get_or_create(subject.clone());
+    /// Adds an observation for a stored trouble, even if nothing else mentions it. `was_ongoing` and `last_target` are
+    /// from the previous review.
+    pub(super) fn expect(&mut self, subject: &Subject, was_ongoing: bool, last_target: Option<&str>) {
+        let namespace = subject.other_namespace(&self.namespace).unwrap_or(&self.namespace);
+        let may_be_unlisted =
+            matches!(subject, Subject::Target(_)) && self.namespaces_with_unlisted_targets.contains(namespace);
+
+        let observation = self.get_or_create(subject.clone());
+        observation.is_tracked = true;
+        observation.is_unrecovered |= was_ongoing && may_be_unlisted;
+        // A task that is deleted, or cannot be read, stays in its incident.
+        if observation.target.is_none() {
+            observation.target = last_target.map(str::to_owned);
+        }
     }
 
     pub(super) fn of(&self, subject: &Subject) -> &Observation {
@@ -338,27 +400,25 @@ impl Observations {
         }
     }
 
-    /// The subjects that meet the rule's conditions. Recurring tasks without periods come last, because there can be
-    /// many of them.
-    pub(super) fn subjects_needing_incident(&self) -> Vec<Subject> {
-        let mut troubles: Vec<_> = self
-            .by_subject
-            .iter()
-            .filter(|(_, observation)| observation.opens_incident)
-            .collect();
-        troubles
-            .sort_by_key(|(subject, observation)| matches!(subject, Subject::Task(_)) && !observation.has_periods());
-        troubles.into_iter().map(|(subject, _)| subject.clone()).collect()
+    /// All observed subjects. Tasks come last: first those with periods, and of each sort the newest first.
+    pub(super) fn subjects(&self) -> Vec<&Subject> {
+        let mut subjects: Vec<_> = self.by_subject.iter().collect();
+        subjects.sort_by_key(|(subject, seen)| (subject.is_task(), !seen.has_periods(), Reverse(seen.began_ms)));
+        subjects.into_iter().map(|(subject, _)| subject).collect()
     }
 
     /// Moves the observation of `subject` into that of a `wider` subject.
     pub(super) fn merge(&mut self, subject: &Subject, wider: Subject) {
         let moved = self.by_subject.remove(subject).unwrap_or_default();
         let wider = self.get_or_create(wider);
-        wider.opens_incident = true;
+        wider.opens_incident |= moved.opens_incident;
         wider.event_summary = moved.last_event().or(wider.event_summary.take());
-        wider.findings.extend(moved.findings);
-        wider.causes.extend(moved.causes);
+        wider.findings.extend(moved.findings.iter().cloned());
+        wider.causes.extend(moved.causes.iter().cloned());
+
+        if subject.is_task() && !moved.findings.is_empty() {
+            wider.members.push((subject.clone(), moved));
+        }
     }
 
     fn get_or_create(&mut self, subject: Subject) -> &mut Observation {
@@ -398,12 +458,20 @@ impl Observations {
             self.late_runs_seen_until_ms = self.late_runs_seen_until_ms.max(finished_ms(finding));
         }
 
+        if counts_unlisted_tasks(finding) {
+            self.namespaces_with_unlisted_tasks.extend(finding.namespace.clone());
+        }
+        if finding.task.is_none() && finding.target.is_none() {
+            self.namespaces_with_unlisted_targets.extend(finding.namespace.clone());
+        }
+
         let observation = self.get_or_create(subject);
         observation.add_runs(finding);
         observation.opens_incident |= !is_failure || evidence.alerts_on_any_open_failure();
-        if is_failure && !is_matched && !evidence.directory.holds_firing() {
+        // The task's own count decides, because its event may be missing: only a few are kept, and none of other teams.
+        if is_failure && !evidence.directory.holds_firing() {
             observation.failures_needed = evidence.rule.when.failed_after;
-            observation.opens_incident |= !finding.recurring;
+            observation.opens_incident |= !is_matched && !finding.recurring;
         }
     }
 
@@ -415,59 +483,14 @@ impl Observations {
             observation.label = one_line(sentence.trim_end_matches('.'), LABEL_CHARS_MAX);
         }
         if finding.kind == FindingKind::Cluster {
-            observation.absent_nodes = evidence.absent_nodes.iter().cloned().collect();
+            observation.absent_nodes.extend(evidence.absent_nodes.iter().cloned());
+        }
+        if let Some(node) = finding.name.as_ref().filter(|_| is_absent_node(finding)) {
+            observation.absent_nodes.entry(node.clone()).or_default();
         }
 
         observation.opens_incident = true;
         observation.findings.push(finding.clone());
-    }
-
-    /// Records an alert rule's new `events` under their task or target, leaving out those that open no incident.
-    ///
-    /// `events` has a few of them in full (`samples`), and the number of events for each kind and target (`counts`).
-    fn add_events(&mut self, evidence: &Evidence<'_>, events: &EventDigest) {
-        let report_warns_of_calendar = evidence.has_calendar_warning();
-
-        for event in &events.samples {
-            if event_opens_incident(event.kind, report_warns_of_calendar) {
-                self.add_detailed_event(evidence, event);
-            }
-        }
-
-        // Some targets have no sample, and are known only from their count.
-        for count in &events.counts {
-            if !has_sample_of(events, count) && event_opens_incident(count.kind, report_warns_of_calendar) {
-                self.add_event_count(count);
-            }
-        }
-    }
-
-    /// Records events of which only the number is known, with a summary such as "3 failed".
-    fn add_event_count(&mut self, events: &EventCount) {
-        let observation = self.get_or_create(Subject::Target(events.target.clone()));
-        observation.opens_incident = true;
-
-        let kind_in_words = word(events.kind);
-        observation.event_summary = Some(format!("{} {kind_in_words}", events.count));
-    }
-
-    /// Records `event` as the latest of its task or target, together with its cause.
-    fn add_detailed_event(&mut self, evidence: &Evidence<'_>, event: &AlertEvent) {
-        let is_report_complete = self.is_report_complete;
-        let observation = self.get_or_create(evidence.subject_of(event));
-        // The run may be in the part of the report that could not be read, so it must not count as finished.
-        observation.is_unrecovered |=
-            !is_report_complete && matches!(event.kind, EventKind::Failed | EventKind::Overdue);
-        observation.target = Some(event.target.clone());
-        observation.opens_incident = true;
-        observation.event = Some(event.clone());
-
-        // Without a reason such as `http_502`, the kind is the cause. For overdue work, the health report has it.
-        if let Some(reason) = event.run.and_then(|run| run.reason) {
-            observation.causes.insert(reason.name().into_owned());
-        } else if event.kind != EventKind::Overdue {
-            observation.causes.insert(event.kind.name().to_owned());
-        }
     }
 }
 
@@ -476,26 +499,22 @@ pub(super) fn has_ended_task(finding: &HealthFinding) -> bool {
     finding.kind == FindingKind::Task && finding.task.is_some() && finding.cause.as_deref() == Some("gone")
 }
 
+/// Whether the finding is one of those that come and go while the cluster repairs the loss of a node.
+fn follows_from_absent_node(finding: &HealthFinding) -> bool {
+    matches!(
+        finding.problem.as_deref(),
+        Some(
+            ClusterProblem::NodeDead { .. }
+                | ClusterProblem::NodeReplaced { .. }
+                | ClusterProblem::NoContact { .. }
+                | ClusterProblem::TooFewReplicas { .. }
+        )
+    )
+}
+
 /// When the latest run of a finding about late runs has finished.
 fn finished_ms(finding: &HealthFinding) -> u64 {
     finding.since.map_or(0, Timestamp::as_millis)
-}
-
-/// Whether an alert event of this `kind` is a reason to open an incident.
-fn event_opens_incident(kind: EventKind, report_warns_of_calendar: bool) -> bool {
-    match kind {
-        // Good news, and a reminder of what was already reported.
-        EventKind::Recovered | EventKind::StillOverdue => false,
-        // The health report's own warning opens an incident, which the event would duplicate.
-        EventKind::CalendarExpires => !report_warns_of_calendar,
-        _ => true,
-    }
-}
-
-/// Whether `events` has a sample with the same kind and target as `count`.
-fn has_sample_of(events: &EventDigest, count: &EventCount) -> bool {
-    let mut samples = events.samples.iter();
-    samples.any(|sample| sample.kind == count.kind && sample.target == count.target)
 }
 
 /// Whether a task has not recovered yet: it may be flapping, a condition that `rule` has reported still holds, or it

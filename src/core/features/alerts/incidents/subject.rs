@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use xcron_types::health::HealthFinding;
+use xcron_types::health::{FindingKind, HealthFinding};
+use xcron_types::id::TaskKey;
 
 /// Follows the namespace in the key of a subject that is outside the rule's namespace. No id or origin contains it.
 const NAMESPACE_END: char = '\0';
@@ -29,6 +30,12 @@ pub(super) fn key(other_namespace: Option<&str>, name: &str) -> String {
     }
 }
 
+/// Whether the finding says that the node with the id in its `name` is down, or is refused.
+pub(super) fn is_absent_node(finding: &HealthFinding) -> bool {
+    let cause = finding.cause.as_deref().unwrap_or_default();
+    finding.kind == FindingKind::Node && cause.starts_with("absent:")
+}
+
 impl Subject {
     /// The subject of a finding about runs.
     pub(super) fn of_runs(finding: &HealthFinding, rule_namespace: &str) -> Self {
@@ -42,9 +49,30 @@ impl Subject {
 
     /// The subject of any other finding. Findings with one `cause` share a subject, whichever nodes they name.
     pub(super) fn of_problem(finding: &HealthFinding) -> Self {
+        // A node that is down causes problems of the cluster, and both are one incident.
+        if is_absent_node(finding) {
+            return Self::HealthProblem(format!("{}///", FindingKind::Cluster));
+        }
+
         let detail = finding.cause.as_deref().or(finding.name.as_deref());
         let parts = [finding.namespace.as_deref(), finding.task.as_deref(), detail].map(Option::unwrap_or_default);
         Self::HealthProblem(format!("{}/{}", finding.kind, parts.join("/")))
+    }
+
+    pub(super) fn is_task(&self) -> bool {
+        matches!(self, Self::Task(_))
+    }
+
+    /// Whether the subject is a single absent node, as a stored log may have. The cluster's subject has replaced it.
+    pub(super) fn is_obsolete(&self) -> bool {
+        matches!(self, Self::HealthProblem(key) if key.starts_with("node///absent:"))
+    }
+
+    /// A short stand-in for a task's key, which can be long.
+    pub(super) fn digest(&self) -> String {
+        let Self::Task(key) = self else { return String::new() };
+        let TaskKey([a, b, c, d, e, f, ..]) = TaskKey::of(key.as_bytes());
+        format!("{:x}", u64::from_be_bytes([0, 0, a, b, c, d, e, f]))
     }
 
     /// The subject's namespace, unless that is the rule's own or the subject has none.

@@ -3,21 +3,19 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::apply::testing::MemoryGroup;
 use crate::directory::Directory;
 use crate::features::alerts::channel::{ChannelKind, render, text_bytes_max};
 use crate::features::alerts::message::{AlertMessage, EventCount, EventKind};
 use crate::features::alerts::rule::{Rule, RuleOption};
-use crate::features::alerts::rules::{RuleSet, rule_id};
-use crate::features::alerts::shared::SharedOp;
+use crate::features::alerts::rules::rule_id;
 use crate::features::alerts::successes::Successes;
-use crate::op::alert::AlertOp;
-use crate::op::{Op, Reply};
 use xcron_types::health::{FindingKind, FindingSeverity, HealthFinding};
 use xcron_types::id::{FireId, TaskKey};
 use xcron_types::json::Timestamp;
 
 mod law;
+mod news;
+mod stored;
 mod texts;
 
 const START_MS: u64 = 1_000 * HOUR_MS;
@@ -32,6 +30,7 @@ struct Chat {
     successes: Successes,
     minute: u64,
     quotes_responses: bool,
+    is_last_notice_for_team: bool,
     /// The minute and the text of each notice.
     notices: Vec<(u64, String)>,
 }
@@ -60,6 +59,7 @@ impl Chat {
             successes: Successes::new(),
             minute: 0,
             quotes_responses: false,
+            is_last_notice_for_team: false,
             notices: Vec::new(),
         }
     }
@@ -89,7 +89,10 @@ impl Chat {
                     entry.set_response(format!("response to {task}"));
                 }
             }
-            self.notices.extend(notice.map(|notice| (self.minute, notice.text())));
+            if let Some(notice) = notice {
+                self.is_last_notice_for_team = notice.is_for_team;
+                self.notices.push((self.minute, notice.text()));
+            }
             self.minute += 1;
         }
     }
@@ -507,66 +510,6 @@ fn a_long_notice_fits_each_chat_and_keeps_its_repair_and_its_escapes() {
             "{text}"
         );
     }
-}
-
-fn shared(op: SharedOp) -> Op<'static> {
-    Op::Alert(Box::new(AlertOp::Shared(op)))
-}
-
-#[test]
-fn an_update_that_is_proposed_twice_queues_one_notice() {
-    let chat = Chat::new();
-    let mut group = MemoryGroup::default();
-    let rules = RuleSet::of(&chat.directory);
-    group.apply(Op::Alert(Box::new(AlertOp::SetRules { rules, replaces: None })));
-
-    let update = IncidentUpdate {
-        mailbox: chat.mailbox.id,
-        log: chat.log,
-        notice: Some(("xcron: text".to_owned(), 1)),
-    };
-    let replies = [(); 2].map(|()| group.apply(shared(SharedOp::UpdateIncidents(Box::new(update.clone())))));
-    assert_eq!(replies, [Reply::Done, Reply::Changed]);
-
-    let (_, mailbox) = &group.rows::<Mailbox>()[0];
-    assert_eq!(
-        mailbox.message.as_ref().and_then(AlertMessage::notice),
-        Some(("xcron: text", 1))
-    );
-}
-
-#[test]
-fn the_bytes_of_an_update_are_frozen() {
-    let mut incident = Trouble::new(Subject::Target("t".to_owned()), 1);
-    incident.failing_since_ms = Some(0);
-    incident.settle_ms = 2;
-    incident.stage = Stage::ReportedOngoing;
-    incident.notice_due_ms = Some(3);
-    incident.reported_severity = 4;
-    incident.causes.insert("s".to_owned());
-    let update = IncidentUpdate {
-        mailbox: MailboxId {
-            namespace: "n".to_owned(),
-            channel: "c".to_owned(),
-            rule: crate::task::RuleId([9; 8]),
-        },
-        log: IncidentLog {
-            version: 5,
-            last_notice_ms: 6,
-            late_runs_seen_until_ms: 7,
-            troubles: vec![incident],
-            ..IncidentLog::default()
-        },
-        notice: Some(("x".to_owned(), 8)),
-    };
-
-    let mailbox = [&[5, 1, b'n', 1, b'c'][..], &[9; 8]].concat();
-    let log = [&[5][..], &[0; 10], &[6, 7, 1]].concat();
-    let incident = [1, 1, b't', 0, 0, 1, 1, 0, 2, 2, 1, 3, 0, 4, 1, 1, b's', 0, 0, 1, 0];
-    assert_eq!(
-        postcard::to_stdvec(&SharedOp::UpdateIncidents(Box::new(update))).expect("it encodes"),
-        [&mailbox[..], &log, &incident, &[1, 1, b'x', 8]].concat()
-    );
 }
 
 proptest! {

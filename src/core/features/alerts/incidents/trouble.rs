@@ -1,10 +1,12 @@
 //! Tracks one subject: whether it is failing, and what the chat has been told about it.
 
+mod members;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::features::alerts::incidents::observation::{Observation, URGENT_CAUSES};
+use crate::features::alerts::incidents::observation::{Observation, Observations, URGENT_CAUSES};
 use crate::features::alerts::incidents::subject::Subject;
 
 pub(super) const MINUTE_MS: u64 = 60_000;
@@ -20,9 +22,16 @@ pub(super) const NON_URGENT_DELAY_MS: u64 = 10 * MINUTE_MS;
 const ROLLING_RESTART_MS_MAX: u64 = HOUR_MS;
 /// Growth of unfinished work by this factor is news.
 const GROWTH_FACTOR: u64 = 10;
-const CAUSES_MAX: usize = 16;
-/// Begins the entry of [`Trouble::causes`] that identifies the chat room. The frozen encoding has no field for it.
-const ROOM_PREFIX: &str = "=room ";
+const CAUSES_MAX: usize = 18;
+
+// The frozen encoding has no field for these facts. Each is a *mark*: an entry of `Trouble::causes` with this prefix.
+/// The chat room that has heard of the trouble.
+const ROOM_MARK: &str = "=room ";
+/// The latest known target of a task.
+const TARGET_MARK: &str = "=target ";
+/// Present if the trouble's texts come from the operator's view of the cluster.
+const CLUSTER_MARK: &str = "=cluster";
+const MARKS: [&str; 3] = [ROOM_MARK, TARGET_MARK, CLUSTER_MARK];
 
 /// Stored, so the encoding is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -32,6 +41,7 @@ pub(super) struct Trouble {
     pub(super) label: String,
     /// The latest event in words.
     pub(super) last_event: String,
+    /// When the trouble's incident began.
     pub(super) began_ms: u64,
     /// When work last failed or became overdue.
     pub(super) last_failure_ms: u64,
@@ -43,12 +53,13 @@ pub(super) struct Trouble {
     /// When a notice is due because of something that the readers do not know yet.
     pub(super) notice_due_ms: Option<u64>,
     pub(super) has_unreported_events: bool,
-    /// The [`Observation::severity`] that the readers know of.
+    /// The [`Observation::amount`] that the readers know of.
     pub(super) reported_severity: u64,
-    /// The [`Observation::causes`] since the subject began to fail, and the entry with [`ROOM_PREFIX`].
+    /// The [`Observation::causes`] since the subject began to fail, and the [`MARKS`].
     pub(super) causes: BTreeSet<String>,
-    /// The nodes that have been among [`Observation::absent_nodes`] ever since the finding's wait began.
-    pub(super) absent_nodes: BTreeMap<String, String>,
+    /// For a health problem, the nodes that have been among [`Observation::absent_nodes`] ever since its wait began.
+    /// Otherwise the tasks that the trouble stands for (`trouble/members.rs`).
+    pub(super) members: BTreeMap<String, String>,
     /// The latest [`Observation::severity`]. 0 means that nothing is left to fix.
     pub(super) severity: u64,
     /// When the subject began to fail. `None` once a notice has said that it is no longer failing.
@@ -70,10 +81,23 @@ pub(super) enum Stage {
 pub(super) struct ReviewContext<'a> {
     /// The known causes of an outage of the subject's target, if the chat knows of one that still lasts.
     pub(super) known_outage: Option<&'a BTreeSet<String>>,
+    /// The causes of the failures that the chat knows of.
+    pub(super) known_causes: &'a BTreeSet<String>,
     pub(super) are_many_open: bool,
     pub(super) is_report_complete: bool,
     pub(super) last_notice_ms: u64,
+    /// A task that began to fail before this time is not new.
+    pub(super) new_after_ms: u64,
     pub(super) now_ms: u64,
+}
+
+impl ReviewContext<'_> {
+    /// Whether a cause that is new to a trouble is sent at once.
+    fn is_urgent(&self, cause: &str) -> bool {
+        // Work passes through these while it catches up after a repair.
+        let is_progress = matches!(cause, "queued" | "running") && !self.known_causes.is_empty();
+        URGENT_CAUSES.contains(&cause) || !(is_progress || self.known_causes.contains(cause))
+    }
 }
 
 impl Trouble {
@@ -91,7 +115,7 @@ impl Trouble {
             has_unreported_events: false,
             reported_severity: 0,
             causes: BTreeSet::new(),
-            absent_nodes: BTreeMap::new(),
+            members: BTreeMap::new(),
             severity: 0,
             failing_since_ms: None,
         }
@@ -143,7 +167,7 @@ impl Trouble {
 
     /// Converts a trouble of release 0.5.0, which records no room, and has other values in the last two fields.
     pub(super) fn migrate(&mut self, observation: &Observation) {
-        if self.causes.iter().any(|cause| cause.starts_with(ROOM_PREFIX)) {
+        if self.mark(ROOM_MARK).is_some() {
             return;
         }
 
@@ -157,18 +181,41 @@ impl Trouble {
         }
     }
 
-    /// Records which room the channel leads to. Another room has heard nothing yet, so an open trouble is news there.
-    pub(super) fn set_room(&mut self, room: u64, now_ms: u64) {
-        let entry = format!("{ROOM_PREFIX}{room:x}");
-        let is_other_room = |cause: &String| cause.starts_with(ROOM_PREFIX) && *cause != entry;
-        if self.stage == Stage::ReportedOngoing && self.causes.iter().any(is_other_room) {
+    fn mark(&self, prefix: &str) -> Option<&str> {
+        self.causes.iter().find_map(|cause| cause.strip_prefix(prefix))
+    }
+
+    fn set_mark(&mut self, prefix: &str, value: &str) {
+        self.causes.retain(|cause| !cause.starts_with(prefix));
+        self.causes.insert(format!("{prefix}{value}"));
+    }
+
+    pub(super) fn last_target(&self) -> Option<&str> {
+        self.mark(TARGET_MARK)
+    }
+
+    /// Whether the trouble's texts can name nodes or other namespaces, although its subject does not show that.
+    pub(super) fn is_only_for_operator(&self) -> bool {
+        self.mark(CLUSTER_MARK).is_some()
+    }
+
+    /// Updates the [`MARKS`]. Another room has heard nothing yet, so an open trouble is news there.
+    pub(super) fn update_marks(&mut self, observations: &Observations, now_ms: u64) {
+        let room = format!("{:x}", observations.room);
+        if self.stage == Stage::ReportedOngoing && self.mark(ROOM_MARK).is_some_and(|known| known != room) {
             self.stage = Stage::New;
             self.reported_severity = 0;
             self.schedule_notice(now_ms);
         }
+        self.set_mark(ROOM_MARK, &room);
 
-        self.causes.retain(|cause| !is_other_room(cause));
-        self.causes.insert(entry);
+        match (&self.subject, &observations.of(&self.subject).target) {
+            (Subject::Task(_), Some(target)) => self.set_mark(TARGET_MARK, target),
+            (Subject::HealthProblem(_) | Subject::Others, _) if observations.covers_cluster => {
+                self.set_mark(CLUSTER_MARK, "");
+            }
+            _ => {}
+        }
     }
 
     /// Updates the trouble from the latest facts, and schedules a notice if the chat does not know them.
@@ -218,14 +265,17 @@ impl Trouble {
             new_causes.retain(|cause| !known.contains(cause));
         }
         let is_new_outage = has_begun_failing && context.known_outage.is_none();
-        let is_urgent = new_causes.iter().any(|cause| URGENT_CAUSES.contains(&cause.as_str()));
+        let is_urgent = new_causes.iter().any(|cause| context.is_urgent(cause));
+
+        let has_new_member = self.observe_members(observation, context.new_after_ms, now_ms);
+        let has_new_task = has_new_member || (has_begun_failing && self.subject.is_task());
 
         if is_urgent || (is_new_outage && !context.are_many_open) {
             self.schedule_notice(now_ms);
-        } else if is_new_outage || !new_causes.is_empty() || self.has_grown(observation) {
+        } else if is_new_outage || has_new_task || !new_causes.is_empty() || self.has_grown(observation) {
             self.schedule_notice(context.last_notice_ms + NON_URGENT_DELAY_MS);
         } else if is_unreported && self.notice_due_ms.is_none() {
-            // The subject has joined an outage that the chat knows of. The next notice names it.
+            // One-shots have joined an outage that the chat knows of. The next notice counts them.
             self.set_reported_stage(observation);
         }
     }
@@ -240,7 +290,7 @@ impl Trouble {
         // In a rolling restart some node is always absent, but each one soon returns, which restarts the wait.
         let have_nodes_returned = self.update_absent_nodes(&observation.absent_nodes);
         let is_rolling_restart = have_nodes_returned && now_ms < self.began_ms + ROLLING_RESTART_MS_MAX;
-        if have_nodes_returned && !self.absent_nodes.is_empty() {
+        if have_nodes_returned && !self.members.is_empty() {
             // Whatever the chat has heard was about other nodes.
             self.reported_severity = 0;
         }
@@ -259,13 +309,13 @@ impl Trouble {
     /// Stops tracking the nodes that have returned, and starts over with `absent_now` once none is left. Returns
     /// whether the last tracked node has just returned.
     fn update_absent_nodes(&mut self, absent_now: &BTreeMap<String, String>) -> bool {
-        let had_absent_node = !self.absent_nodes.is_empty();
-        self.absent_nodes.retain(|node, _| absent_now.contains_key(node));
-        if !self.absent_nodes.is_empty() {
+        let had_absent_node = !self.members.is_empty();
+        self.members.retain(|node, _| absent_now.contains_key(node));
+        if !self.members.is_empty() {
             return false;
         }
 
-        self.absent_nodes.clone_from(absent_now);
+        self.members.clone_from(absent_now);
         had_absent_node
     }
 
@@ -279,8 +329,11 @@ impl Trouble {
                 SETTLE_MS => 2 * SETTLE_MS,
                 _ => STABLE_MS,
             };
-            self.causes.retain(|cause| cause.starts_with(ROOM_PREFIX));
-            self.reported_severity = 0;
+            self.causes
+                .retain(|cause| MARKS.iter().any(|mark| cause.starts_with(mark)));
+            if self.is_health_problem() {
+                self.reported_severity = 0;
+            }
             self.failing_since_ms = Some(now_ms);
         } else if self.is_unstable() && self.quiet_since_ms.is_some() {
             self.failing_since_ms = Some(now_ms);
@@ -301,7 +354,9 @@ impl Trouble {
             .is_some_and(|since_ms| now_ms >= since_ms + STABLE_MS);
         if self.is_unstable() && self.quiet_since_ms.is_none() && has_lasted {
             self.settle_ms = 2 * SETTLE_MS;
-            self.reported_severity = 0;
+            if self.is_health_problem() {
+                self.reported_severity = 0;
+            }
             self.schedule_notice(now_ms);
         }
     }
@@ -375,13 +430,15 @@ impl Trouble {
     ///
     /// News goes out with this notice even if it was due later. Only a health problem waits until it is due, because it
     /// may still turn out to be brief.
-    pub(super) fn mark_reported(&mut self, observation: &Observation, now_ms: u64) -> bool {
+    pub(super) fn mark_reported(&mut self, observation: &Observation, is_report_complete: bool, now_ms: u64) -> bool {
         if self.is_health_problem() && !self.is_news_due(now_ms) {
             return false;
         }
 
         self.has_unreported_events = false;
-        self.reported_severity = self.reported_severity.max(observation.severity());
+        if is_report_complete || observation.amount() > self.reported_severity {
+            self.reported_severity = observation.amount();
+        }
         if self.notice_due_ms.take().is_none() {
             return false;
         }
@@ -396,6 +453,10 @@ impl Trouble {
 
     pub(super) fn end(&mut self) {
         self.stage = Stage::Over;
+        self.reported_severity = 0;
+        if !self.is_health_problem() {
+            self.members.clear();
+        }
         self.failing_since_ms = None;
     }
 }

@@ -68,7 +68,7 @@ fn a_target_that_fails_other_work_each_time_is_called_unstable() {
 fn an_unstable_target_that_stays_down_is_reported() {
     let mut chat = after_a_day_of_flapping();
     chat.pass(66, &[orders(1)]);
-    assert!(chat.last().contains("\nWorse, open for"), "{}", chat.last());
+    assert!(chat.last().contains("\nFailing for"), "{}", chat.last());
 }
 
 #[test]
@@ -84,14 +84,16 @@ fn a_failure_after_a_success_is_reported_beside_stuck_runs() {
 }
 
 #[test]
-fn jobs_that_join_a_known_outage_cost_no_message() {
+fn jobs_that_join_a_known_outage_share_one_message_in_ten_minutes() {
     let mut chat = Chat::new();
-    let mut findings = Vec::new();
-    for number in 0..12 {
+    let mut findings: Vec<_> = (0..MANY_TROUBLES)
+        .map(|number| recurring(&format!("old-{number}")))
+        .collect();
+    for number in 0..16 {
         findings.push(recurring(&format!("job-{number}")));
-        chat.pass(30, &findings);
+        chat.pass(2, &findings);
     }
-    assert_eq!(chat.minutes(), [0, HOUR, 4 * HOUR]);
+    assert_eq!(chat.minutes(), [0, 10, 20, 30]);
     assert!(chat.last().contains("Open: 1 incident,"), "{}", chat.last());
 }
 
@@ -218,5 +220,6 @@ fn a_rule_that_a_team_may_have_written_names_no_other_namespace() {
 
     chat.rule().set_option(RuleOption::Cluster, true);
     chat.pass(1, &[teams_orders()]);
-    assert!(may_name_other_namespace(chat.last()), "{}", chat.last());
+    assert!(chat.last().contains("shop in namespace team"), "{}", chat.last());
+    assert!(!chat.is_last_notice_for_team);
 }
