@@ -76,8 +76,8 @@ def test_a_single_node_and_its_daily_backup_work_as_shipped(boot):
 def test_three_commands_and_the_loss_of_all_machines(bucket, boot):
     first, *others = boot(3)
     began = time.monotonic()
-    first.run("xcron key generate >/root/backup.key")
-    first.run(f"xcron setup node1 node2 node3 --allow-targets {HOST} --backup {bucket} --backup-key-file /root/backup.key")
+    first.run("xcron key generate >backup.key")
+    first.run(f"xcron setup node1 node2 node3 --allow-targets {HOST} --backup {bucket} --backup-key-file backup.key")
     kept = first.run("cat /etc/xcron/join.json")
     for machine in others:
         machine.run("xcron join -", input=kept)

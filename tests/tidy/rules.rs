@@ -92,6 +92,7 @@ pub const ONLY: &[Only] = &[
             "src/client/instance.rs",
             "src/client/test_node.rs",
             "src/main.rs",
+            "src/runtime/account.rs",
             "src/runtime/build.rs",
         ],
     },
