@@ -305,6 +305,7 @@ async fn each_time_based_condition_is_reported_once_and_recovers() {
         let rule = json!({"match": {"tasks": [name]}, "channels": [name], "when": {condition: "1s"}, "digest": "1s"});
         put(client, &format!("/v1/alerts/{name}"), rule).await;
     }
+    call(client, Method::DELETE, "/v1/alerts/fallback", json!({})).await;
     let status = Arc::new(AtomicU16::new(202));
     let (url, _receiver) = receiver(status.clone()).await;
     call(client, Method::POST, "/v1/flows/held/pause", json!({})).await;

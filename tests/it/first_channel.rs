@@ -37,7 +37,7 @@ async fn heard_after_failures(setup: &Setup, tasks: &[&str], channel: &str, coun
             }
             let message: Value = serde_json::from_slice(&arrival.body).expect("JSON");
             for event in message["events"].as_array().expect("a list") {
-                heard.insert(format!("{} by {}", event["task"], message["rule"]).replace('"', ""));
+                heard.insert(format!("{} by {}", event["task"], message["alert"]).replace('"', ""));
             }
         }
         (heard.len() >= count).then(|| Vec::from_iter(heard))

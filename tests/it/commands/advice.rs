@@ -97,14 +97,14 @@ async fn the_check_of_a_namespace_keeps_the_figures_that_monitors_read() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bulk_run_warns_that_it_does_not_wait() {
+async fn a_bulk_run_refuses_to_wait() {
     let fixture = Fixture::start().await;
 
     says(
         &fixture,
         "task run --health failing --wait --yes",
-        0,
-        "--wait has no effect",
+        2,
+        "--wait follows only one task",
     );
 }
 
