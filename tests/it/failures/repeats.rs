@@ -160,7 +160,7 @@ async fn a_bulk_retry_resends_an_at_most_once_run_only_on_request() {
     setup.call(Method::POST, "/v1/fires:redrive", by_filter).await;
     let response = setup.call(Method::POST, "/v1/fires:retry", json!({"all": true})).await;
     assert!(response.contains(r#""cause":"in_doubt""#), "{response}");
-    assert!(setup.get("/runs?status=failed").await.contains("data-in-doubt"));
+    assert!(setup.get("/failed").await.contains("data-in-doubt"));
     setup.advance("1s");
     assert_eq!(setup.sink.count(), 1);
 
