@@ -311,7 +311,7 @@ fn in_words(loss: Loss) -> &'static str {
             "retries and queued runs that were pending at export time are not imported, nor are running jobs"
         }
         Loss::MissedRun => {
-            "recurring runs that were due before the import are skipped; run them with 'xcron task backfill'"
+            "recurring runs that were due before the import are skipped; run them with 'xcron task backfill', adding --again unless the task has a period"
         }
         Loss::OpenFailures => "open failures are not imported; 'xcron runs --failed' lists them in the old cluster",
         Loss::OtherNextRun => "the next run is not the exported one; check it with 'xcron task explain'",
