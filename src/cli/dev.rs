@@ -50,6 +50,8 @@ use xcron_types::limits::REPLICAS_DEFAULT;
 const NODES_MAX: u8 = 7;
 /// Raft groups of the demo's cluster: enough for each node to lead some, and few enough to record its past quickly.
 const DEMO_GROUPS: u16 = 4;
+/// A test that ends must not wait minutes for a handler that it has left hanging.
+const TEST_STOP_TIMEOUT_MS: u64 = 8_000;
 /// Lines that may wait to be carried out.
 const LINES_MAX: usize = 64;
 /// Pause between two looks at the cluster while it settles.
@@ -117,6 +119,7 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
         let mut config = Config {
             data: directory,
             groups: GroupCount::new(groups).expect("it is in range"),
+            stop_timeout_ms: TEST_STOP_TIMEOUT_MS,
             ..Config::default()
         };
         config.listen.set_port(args.port);

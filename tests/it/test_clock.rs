@@ -21,7 +21,7 @@ use crate::harness::client::Client;
 use crate::harness::command::{captured, ends};
 use crate::harness::node::Place;
 use crate::harness::sink::Sink;
-use crate::harness::{eventually, wall_ms};
+use crate::harness::{PATIENCE, eventually, wall_ms};
 
 const HOUR: Duration = Duration::from_hours(1);
 const NOBODY: &str = "http://127.0.0.1:9/";
@@ -125,6 +125,18 @@ async fn neither_a_rate_nor_a_paused_flow_holds_the_clock() {
         told(node.advance(2 * HOUR).await),
         ["slow 01T01:00:00", "slow 01T02:00:00"]
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_test_node_ends_beside_a_hanging_handler() {
+    let (node, sink) = (start(), Sink::start().await);
+    let task = json!({"id": "t", "schedule": {"after": "9h"}, "callback": {"url": sink.url("/hang/")}});
+    create(&node, task).await;
+    ends(&format!("task run t --api {}", node.url()), 0, "");
+    eventually("the request", async || sink.of("t").pop()).await;
+
+    let ended = tokio::time::timeout(PATIENCE, tokio::task::spawn_blocking(|| drop(node))).await;
+    assert!(ended.is_ok(), "the node waits for the handler");
 }
 
 #[tokio::test(flavor = "multi_thread")]
