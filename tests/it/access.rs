@@ -1,6 +1,5 @@
 //! Who may do what on a real cluster: tokens are made on one node, and hold on all. TLS of the API, with the commands as its clients.
 
-mod secrets;
 mod secured;
 
 use std::fs;
@@ -305,6 +304,8 @@ async fn monitoring_has_an_address_of_its_own_which_needs_no_token_and_has_nothi
         status(&mut api, Method::GET, "/metrics", "").await,
         StatusCode::UNAUTHORIZED
     );
+    node.logs("this node is ready").await;
+
     for (path, wanted) in [
         ("/metrics", "200"),
         ("/readyz", "200"),
