@@ -1,4 +1,4 @@
-"""Recovery from a long outage of the receiver, with the persistent retry policy."""
+"""Recovery from a long outage of the receiver."""
 
 import os
 import re
@@ -7,12 +7,12 @@ from datetime import UTC, datetime
 from pathlib import Path
 from unittest.mock import patch
 
-from benchmarks.trial import Figures, Trial, call, free_address, until
+from benchmarks.trial import MILLION, Figures, Trial, call, free_address, until
 
 ORDERS = 100_000
 BROKEN_ORDERS = ORDERS // 20
 CREATE_SECS = 60
-OUTAGE_SECS = 5 * 3_600
+HOUR_SECS = 3_600
 # Each jump of the clocks multiplies the outage's age by this. Delays double, so no jump skips a retry.
 JUMP_FACTOR = 1.25
 SHOP = """daemon off; master_process off; pid pid; events { worker_connections 8192; } http {
@@ -35,8 +35,8 @@ def set_clocks(trial: Trial, ahead_secs: float) -> None:
     (trial.folder / "clock.new").replace(trial.folder / "clock")
 
 
-def start_cluster(trial: Trial) -> None:
-    """Starts three nodes whose wall clocks follow `set_clocks`."""
+def start_cluster(trial: Trial, nodes: int) -> None:
+    """Starts nodes whose wall clocks follow `set_clocks`."""
     library = next(Path("/usr/lib").glob("**/faketime/libfaketimeMT.so.1"), None)
     if library is None:
         raise SystemExit("libfaketime is not installed")
@@ -49,13 +49,13 @@ def start_cluster(trial: Trial) -> None:
         "FAKETIME_DONT_FAKE_MONOTONIC": "1",
     }
     with patch.dict(os.environ, variables):
-        trial.start(3)
-    trial.found(3)
+        trial.start(nodes)
+    trial.found(nodes)
 
 
 def create_orders(trial: Trial, numbers: range, due: float, url: str) -> None:
     at = datetime.fromtimestamp(due, UTC).isoformat()
-    figures = trial.fill(numbers, f'"retry":"persistent","schedule":{{"at":"{at}"}},"callback":{{"url":"{url}"')
+    figures = trial.fill(numbers, f'"schedule":{{"at":"{at}"}},"callback":{{"url":"{url}"')
     if figures["refused"] or time.time() > due:
         raise SystemExit("the orders were not created in time")
 
@@ -66,15 +66,14 @@ def has_caught_up(api: str) -> bool:
     return float(behind[0]) < 1
 
 
-def wait_out_outage(trial: Trial, due: float) -> None:
-    """Moves the clocks through the outage, and lets the nodes make every retry. Kills one node after the first hour."""
-    time.sleep(due + 60 - time.time())
-    ahead_secs = 0.0
-    while (age := time.time() + ahead_secs - due) < OUTAGE_SECS:
-        if age > 3_600 and len(trial.nodes) == 3:
+def wait_out_outage(trial: Trial, due: float, outage_secs: int, ahead_secs: float = 0) -> None:
+    """Moves the clocks through the outage, and lets the nodes make every retry. Kills one node of three after an hour."""
+    time.sleep(max(0, due + 60 - ahead_secs - time.time()))
+    while (age := time.time() + ahead_secs - due) < outage_secs:
+        if age > HOUR_SECS and len(trial.nodes) == 3:
             trial.nodes.pop().kill()
 
-        ahead_secs += min(age * JUMP_FACTOR, OUTAGE_SECS) - age
+        ahead_secs += min(age * JUMP_FACTOR, outage_secs) - age
         set_clocks(trial, ahead_secs)
         time.sleep(5)
         until(lambda: all(map(has_caught_up, trial.apis[: len(trial.nodes)])), 0.5)
@@ -86,7 +85,7 @@ def recovery(trial: Trial) -> Figures:
     The nodes' clocks jump through most of the outage, which leaves out about 0.03 probes per order.
     """
     url = start_shop(trial)
-    start_cluster(trial)
+    start_cluster(trial, 3)
     arrivals = trial.folder / "arrivals"
     failures = trial.folder / "failures"
 
@@ -99,7 +98,7 @@ def recovery(trial: Trial) -> Figures:
     due = int(time.time()) + CREATE_SECS
     create_orders(trial, range(BROKEN_ORDERS), due, f"{url}?broken")
     create_orders(trial, range(BROKEN_ORDERS, ORDERS), due, url)
-    wait_out_outage(trial, due)
+    wait_out_outage(trial, due, 5 * HOUR_SECS)
 
     # The log of failures has one byte for each request.
     outage_requests = failures.stat().st_size
@@ -117,4 +116,33 @@ def recovery(trial: Trial) -> Figures:
     }
 
 
-CASES = [recovery]
+def disk_bytes(trial: Trial) -> int:
+    return int(trial.run("du -s --block-size=1 data").split()[0])
+
+
+def day_outage(trial: Trial) -> Figures:
+    """Takes a million default timers on one node through a day's outage. Needs nginx and libfaketime."""
+    url = start_shop(trial)
+    start_cluster(trial, 1)
+    (trial.folder / "down").touch()
+
+    due = int(time.time()) + HOUR_SECS
+    create_orders(trial, range(MILLION), due, url)
+    figures = {"MB before": trial.memory_mb(), "disk bytes per order before": disk_bytes(trial) / MILLION}
+
+    ahead_secs = due - time.time()
+    set_clocks(trial, ahead_secs)
+    wait_out_outage(trial, due, 24 * HOUR_SECS, ahead_secs)
+    figures |= {
+        "MB at the end of the outage": trial.memory_mb(),
+        "disk bytes per order at the end": disk_bytes(trial) / MILLION,
+        "requests per order": (trial.folder / "failures").stat().st_size / MILLION,
+    }
+
+    (trial.folder / "down").unlink()
+    repaired = time.time()
+    finished = trial.last_arrival(MILLION)
+    return figures | {"finished s": finished - repaired, "peak MB": trial.memory_mb("VmHWM")}
+
+
+CASES = [recovery, day_outage]
