@@ -11,9 +11,10 @@ use crate::quota::Quota;
 use crate::reason::{NoAnswer, Reason};
 use crate::retry::RetryPolicy;
 use crate::target::Target;
+use crate::task::run_failures::RunFailures;
 use crate::task::testing::{cron, task};
 use crate::task::{
-    Answered, AttemptRecord, BodyForm, Bounds, Delivery, Exclusion, Extract, FireKey, HistoryLimit, HistoryPage,
+    Answered, Api, AttemptRecord, BodyForm, Bounds, Delivery, Exclusion, Extract, FireKey, HistoryLimit, HistoryPage,
     HistoryPages, LiveFire, Method, Misfire, MisfirePolicy, OnResult, Outcome, Overlap, PauseState, Phase, ResultCall,
     Schedule, Success, Task, TaskState, Trigger, Verdict, Verdicts,
 };
@@ -278,6 +279,53 @@ fn flow_history_and_results_are_frozen() {
     assert!(text.contains(&sections.replace(' ', "")), "{text}");
     assert!(text.ends_with("0f001008076f726465722d31110101120102"), "{text}");
     assert_eq!(decode_state(&encode_state(&told)), Ok(told));
+}
+
+#[test]
+fn the_api_of_a_task_is_frozen() {
+    for (api, frozen) in [(Api::Original, &[1, 38, 0][..]), (Api::V1, &[1, 13, 1, 0])] {
+        let mut task = plain();
+        task.definition.unexpected_api = Some(api);
+        let bytes = encode_task(&task);
+        assert!(bytes.ends_with(frozen), "{bytes:?}");
+        assert_eq!(decode_task(&bytes), Ok(task));
+    }
+}
+
+#[test]
+fn the_former_origins_of_a_callback_are_frozen() {
+    let mut task = plain();
+    task.definition.callback.set_moved_from(vec!["o".to_owned()]);
+    let bytes = encode_task(&task);
+    assert!(bytes.ends_with(&[1, 39, 3, 1, 1, b'o']), "{bytes:?}");
+    assert_eq!(decode_task(&bytes), Ok(task));
+}
+
+#[test]
+fn ranges_of_failures_are_frozen() {
+    let mut state = fresh();
+    for due_ms in [10, 20, 30] {
+        let fire = FireKey::scheduled(due_ms);
+        state.failure_ranges.push(Outcome { fire, ..gone() });
+    }
+    let bytes = encode_state(&state);
+    assert!(bytes.ends_with(&[0xff]), "{bytes:?}");
+    assert_eq!(decode_state(&bytes), Ok(state));
+}
+
+#[test]
+fn the_counts_of_failed_attempts_are_frozen() {
+    let mut state = fresh();
+    state.run_failures.push(RunFailures {
+        fire: FireKey::scheduled(1),
+        first_ms: 2,
+        unhandled: 3,
+        first_handled_ms: Some(4),
+        futile_since_ms: Some(5),
+    });
+    let bytes = encode_state(&state);
+    assert!(bytes.ends_with(&[1, 38, 9, 1, 1, 0, 2, 3, 1, 4, 1, 5]), "{bytes:?}");
+    assert_eq!(decode_state(&bytes), Ok(state));
 }
 
 #[test]

@@ -334,3 +334,37 @@ fn the_bytes_of_a_mark_of_spent_due_times_are_frozen() {
         format!("0012{}020107", "ab".repeat(16))
     );
 }
+
+#[test]
+fn the_bytes_of_lost_and_concurrent_runs_are_frozen() {
+    use crate::op::tracking::{LostRuns, TrackingOp};
+    let lost = LostRuns {
+        key: KEY,
+        revision: 1,
+        expected_ms: 2,
+        queues_first: true,
+        dues_ms: vec![3, 4],
+        reason: Reason::Misfire,
+        next_due_ms: Some(5),
+        at_ms: 6,
+    };
+    let begun = FireRef {
+        key: KEY,
+        generation: 1,
+        revision: 2,
+        fire: FireKey::scheduled(3),
+        expected_ms: 4,
+        skipped: Skipped::default(),
+        next_due_ms: Some(5),
+    };
+
+    for (op, frozen) in [
+        (TrackingOp::KeepWork, "0e"),
+        (TrackingOp::Lose(Box::new(lost)), "0f K 01 02 01 020304 00 0105 06"),
+        (TrackingOp::ExpireWithFailures { key: KEY, at_ms: 1 }, "10 K 01"),
+        (TrackingOp::Begin(begun), "11 K 01 02 0300 04 000000 0105"),
+    ] {
+        let bytes = postcard::to_stdvec(&op).expect("it encodes");
+        assert_eq!(hex(&bytes), frozen.replace('K', &"ab".repeat(16)).replace(' ', ""));
+    }
+}
