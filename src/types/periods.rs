@@ -98,9 +98,9 @@ impl PeriodStatus {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct PeriodWait {
-    /// The kind of wait: `parent` (a task in `needs`), `earlier_period`, `job_in_doubt`, `pause`, `due_time` (the next
-    /// one), `end` (of the period), `turn` (periods run one at a time), or `definition` (the task is deleted or has no
-    /// `period`).
+    /// The kind of wait: `parent` (a task in `needs`), `earlier_period`, `job_in_doubt`, `pause`, `calendar` (it has
+    /// ended), `due_time` (the next one), `end` (of the period), `turn` (periods run one at a time), or `definition`
+    /// (the task is deleted or has no `period`).
     pub cause: String,
     /// The id of the task in `needs` that blocks the period. Omitted until xcron has checked that task.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -128,6 +128,7 @@ impl PeriodWait {
             // The task is deleted, or no longer has a `period`.
             ("definition", None, None) => language.t("a task with this id and a period"),
             ("pause", None, None) => language.t("the end of the pause"),
+            ("calendar", None, None) => language.t("a later valid_until in its calendar"),
             ("due_time", None, None) => language.t("the next due time"),
             ("end", None, None) => language.t("the end of the period"),
             // The periods of a task run one at a time. This arm also covers unknown causes.

@@ -16,6 +16,7 @@ use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::timeout;
 
 use crate::harness::client::{Client, count, one_shot};
+use crate::harness::command::xcron;
 use crate::harness::node::{Node, Place};
 use crate::harness::sink::Sink;
 use crate::harness::{PATIENCE, eventually, namespace, wall_secs};
@@ -447,6 +448,9 @@ async fn a_success_that_breaks_off_fails_in_doubt_and_is_not_retried() {
     let outcome = ended(&mut client, "cut").await;
     let shown = ["verdict", "cause", "in_doubt", "attempts"].map(|field| outcome[field].to_string());
     assert_eq!(shown, [r#""failed""#, r#""response_broken""#, "true", "1"], "{outcome}");
+
+    let (_, listed, _) = xcron(&format!("runs --failed --api {}", node.address()), &[]);
+    assert!(listed.contains("in doubt"), "{listed}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

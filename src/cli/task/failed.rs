@@ -181,12 +181,15 @@ const RESOLVED: Table<FireRef> = Table {
 };
 
 fn reason(FailedFire { outcome, .. }: &FailedFire) -> String {
+    let doubt = if outcome.in_doubt { ", in doubt" } else { "" };
+    let reason = format!("{}{doubt}", outcome.reason);
+
     if let Some(period) = &outcome.period {
-        format!("{} (period {period})", outcome.reason)
+        format!("{reason} (period {period})")
     } else if outcome.dues > 1 {
-        format!("{} and {} more", outcome.reason, outcome.dues - 1)
+        format!("{reason} and {} more", outcome.dues - 1)
     } else {
-        outcome.reason.clone()
+        reason
     }
 }
 

@@ -217,7 +217,7 @@ async fn warn_of_paused_flows(api: &Api) {
 fn in_doubt_error(id: &str, run: &UnfinishedRun) -> CliError {
     let message = match &run.period {
         Some(label) => format!("the work of period {label} may have been done"),
-        None => format!("the job due at {} may have done its work", run.due_at),
+        None => format!("the run due at {} may have done its work", run.due_at),
     };
 
     let fire_id = &run.fire_id;

@@ -62,6 +62,12 @@ async fn held_runs_follow_the_misfire_policy_and_the_new_holidays() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_held_period_says_that_it_waits_for_the_calendar() {
+    let setup = Setup::with_ended_calendar(json!({"period": {"unit": "business_day"}})).await;
+    setup.types("task periods t", 0, "a later valid_until in its calendar");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn each_held_business_day_is_processed() {
     let setup = Setup::with_ended_calendar(json!({"period": {"unit": "business_day"}})).await;
     setup.extend_calendar();

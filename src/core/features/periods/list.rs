@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use crate::auxiliary::AuxKey;
+use crate::features::calendars::waits_for_calendar;
 use crate::features::periods::dates::Dates;
 use crate::features::periods::ledger::{ClosedPeriod, Entry, Mark, ParentStatus, PeriodLedger, Stage};
 use crate::features::periods::request::no_period;
@@ -211,13 +212,22 @@ impl<'a> Listing<'a> {
             self.add_failure_and_retry(&mut status, entry, period_state);
             status.waits_for = wait_reason(self.ledger, self.state, entry, self.now_ms);
         } else if period_state == PeriodState::Waiting {
-            // The period is due, but has no run yet. It waits for the task's next due time or, if the task is paused,
-            // for the end of the pause.
-            let is_paused = self.state.pause.is_some();
-            status.waits_for = Some(wait_for(if is_paused { "pause" } else { "due_time" }));
+            status.waits_for = Some(wait_for(self.cause_of_missing_run()));
         }
 
         status
+    }
+
+    /// Why a period that is due has no run yet.
+    fn cause_of_missing_run(&self) -> &'static str {
+        let timetable = self.dates.and_then(|dates| dates.timetable.as_ref());
+        if self.state.pause.is_some() {
+            "pause"
+        } else if timetable.is_some_and(|timetable| waits_for_calendar(timetable, self.state, self.now_ms)) {
+            "calendar"
+        } else {
+            "due_time"
+        }
     }
 
     /// Fills in why the period of `entry` has failed, when it will be retried, and whether its work may be done anyway.
