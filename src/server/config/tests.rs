@@ -160,7 +160,7 @@ fn a_wrong_value_names_its_key() {
             "[fire]\nin_flight_max = 255\nin_flight_per_target_max = 256",
             "fire.in_flight_per_target_max",
         ),
-        ("[fire]\nconnect_timeout_ms = 10001", "fire.connect_timeout_ms"),
+        ("[fire]\nconnect_timeout_ms = 300001", "fire.connect_timeout_ms"),
         ("[fire]\nwindow_ms = 999", "fire.window_ms"),
         ("[fire]\nwindow_tasks_max = 0", "fire.window_tasks_max"),
         ("[retry]\nattempts_max = 0", "retry.attempts_max"),

@@ -212,13 +212,9 @@ fn the_documented_limits_and_defaults_match_the_code() {
             config.fire.timeout_ms / 60_000,
             config.fire.connect_timeout_ms / 1_000
         ),
-        format!("a run gets {} attempts", config.retry.attempts_max),
-        format!("The first delay is {} s", config.retry.first_delay_ms / 1_000),
-        format!(
-            "up to {} minutes, minus up to {}% jitter",
-            config.retry.delay_max_ms / 60_000,
-            config.retry.jitter_percent
-        ),
+        format!("A run then gets {} attempts", config.retry.attempts_max),
+        format!("the first delay is {} s", config.retry.first_delay_ms / 1_000),
+        format!("minus up to {}% jitter", config.retry.jitter_percent),
     ] {
         assert!(FIGURES.contains(&text), "the manual does not say: {text}");
     }

@@ -7,6 +7,7 @@ use http_body_util::{BodyExt, Full};
 use tower_service::Service;
 
 use super::*;
+use xcron_core::history::is_upgraded;
 use xcron_types::limits::PROPOSALS_PER_GROUP_MAX;
 
 const CREATES: usize = PROPOSALS_PER_GROUP_MAX + 500;
@@ -65,6 +66,11 @@ async fn above_its_limit_a_group_refuses_with_1009_and_retry_after() {
     let world = open(&config).await.expect("opens");
     let node = Node::start(config, world).await.expect("starts");
     node.all_led().await;
+    // The entry that begins the current rules would take one of the proposer's places.
+    for group in node.groups.iter() {
+        wait_until("the rules have begun", || is_upgraded(group.store().as_ref()) == Ok(true)).await;
+    }
+
     let app = crate::open(crate::app(api_of(&node)));
     let create = async |number| {
         let answer = app.clone().call(request(number)).await.expect("infallible");

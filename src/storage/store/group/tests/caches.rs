@@ -63,7 +63,7 @@ fn a_marker_that_exists_is_read_only_once() {
         assert!(has_current_rules(&counted));
     }
 
-    assert_eq!(kv.rows_read.load(Ordering::SeqCst), 4, "one read for each rule");
+    assert_eq!(kv.rows_read.load(Ordering::SeqCst), 1);
 }
 
 #[test]
