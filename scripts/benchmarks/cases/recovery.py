@@ -49,7 +49,8 @@ def start_cluster(trial: Trial, nodes: int) -> None:
         "FAKETIME_DONT_FAKE_MONOTONIC": "1",
     }
     with patch.dict(os.environ, variables):
-        trial.start(nodes)
+        # A lone node has no peer that could confirm a jump.
+        trial.start(nodes, "--clock-hold-secs 1" if nodes == 1 else "")
     trial.found(nodes)
 
 
