@@ -188,6 +188,8 @@ def teams_lack_a_working_rule(scene: OnTestClock) -> None:
 
     scene.shop.repair()
     chats["revoked"].reply = Chat.WORKING
+    # No other request shows that the handler works, so the orders wait for the attempt that the chat has announced.
+    scene.pass_time(5)
 
 
 def maintenance_page_asks_for_an_hour(scene: OnTestClock) -> None:
