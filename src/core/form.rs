@@ -12,6 +12,7 @@ mod fixed_delay;
 mod handling;
 pub mod headers;
 pub mod json;
+pub mod mistakes;
 pub mod outset;
 pub(crate) mod range;
 pub mod read;

@@ -10,9 +10,9 @@ use crate::auth::url_visibility::UrlVisibility;
 use crate::compat::envelope::{Data, Success};
 use crate::compat::request::{CreateBody, CreateRequest, in_seconds};
 use crate::compat::schema::{CreateTask, TaskIdBody};
-use crate::http::addresses::BlockedUrls;
 use crate::http::call::{random_id, read_final_health, show, write};
 use crate::http::error::ErrorWording;
+use crate::http::objections::Objections;
 use crate::http::{ApiError, Context, Incoming, Input, JsonBytes, Operation, Output, QueryFirst, Routes, Signature};
 use crate::openapi::ignored;
 use xcron_core::intent::{Condition, Intent};
@@ -109,9 +109,11 @@ async fn create(
         let is_id_random = id.is_none();
         let id = id.map_or_else(|| random_id(&api, &namespace), |id| id.within(&namespace));
         let result = async {
-            if let Some(blocked) = BlockedUrls::of_callback(&api, &definition.callback) {
+            if let Some(objections) = Objections::to_callback(&api, &definition.callback) {
                 let stable_id = (!is_id_random).then_some(&id);
-                blocked.refuse_unless_stored(&api, context.timeout, stable_id).await?;
+                objections
+                    .refuse_unless_stored(&api, context.timeout, stable_id)
+                    .await?;
             }
             write(
                 &api,

@@ -29,6 +29,7 @@ pub(crate) mod health;
 pub(crate) mod input;
 pub(crate) mod metrics;
 pub(crate) mod monitoring;
+pub(crate) mod objections;
 pub(crate) mod operation;
 pub(crate) mod output;
 pub(crate) mod problem;

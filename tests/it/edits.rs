@@ -14,6 +14,7 @@ use crate::test_clock::{client_of, start};
 
 mod bulk;
 mod every_state;
+mod mistakes;
 mod random_edits;
 mod resources;
 mod tasks;

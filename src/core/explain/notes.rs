@@ -1,8 +1,8 @@
 //! Warnings for schedules and callbacks that are valid, but often do not do what their author intended.
 
 use crate::retry::RetryPolicy;
-use crate::task::{BodyForm, Bounds, Callback, Definition, Schedule};
-use crate::template::{YearMixUp, has_placeholder, has_year_mix_up};
+use crate::task::{Bounds, Definition, Schedule};
+use crate::template::has_placeholder;
 use xcron_schedule::{LocalClock, Seed, Series, other_meanings};
 use xcron_types::instant::duration;
 use xcron_types::language::Language;
@@ -10,17 +10,6 @@ use xcron_types::task::Dialect;
 use xcron_types::text::plain;
 
 const DAY_MS: u64 = 86_400_000;
-
-const CALENDAR_YEAR_WITH_ISO_WEEK: YearMixUp = YearMixUp {
-    wrong_year: "Yy",
-    field: "V",
-    right_year: "Gg",
-};
-const ISO_YEAR_WITH_MONTH: YearMixUp = YearMixUp {
-    wrong_year: "Gg",
-    field: "mbBh",
-    right_year: "YyF",
-};
 
 /// Returns warnings about surprising behaviour of a valid schedule. Called on every create, so it must be nearly free
 /// for common schedules.
@@ -109,7 +98,6 @@ pub fn without_effect(task: &Definition, has_limits: impl FnOnce(&str) -> bool, 
         notes.push(language.t("The callback has a placeholder, which is sent as text. To have it replaced, set `callback.template` (--template).").into());
     }
 
-    notes.extend(callback_notes(callback, language));
     notes.extend(task.retry.and_then(|policy| unreachable_max_age_note(policy, language)));
     notes.extend(missing_rerun_note(task, language));
     notes.extend(crate::features::periods::notes::of_definition(task, language));
@@ -167,28 +155,6 @@ fn total_backoff_ms(policy: RetryPolicy) -> u64 {
     total_ms
 }
 
-/// Returns warnings about a callback that is valid, but probably not what its receiver expects.
-fn callback_notes(callback: &Callback, language: Language) -> Vec<String> {
-    let mut notes = Vec::new();
-
-    if callback.is_template() && has_year_mix_up(callback, &CALENDAR_YEAR_WITH_ISO_WEEK) {
-        notes.push(language.t("A placeholder combines the calendar year with the ISO week (%V), which names the wrong year around New Year. Use %G with %V.").into());
-    }
-    if callback.is_template() && has_year_mix_up(callback, &ISO_YEAR_WITH_MONTH) {
-        notes.push(language.t("A placeholder combines the ISO week's year (%G) with a month, which names the wrong year around New Year. Use %Y with a month.").into());
-    }
-
-    let is_json_string = callback.form == BodyForm::Json && callback.body.starts_with(b"\"");
-    if is_json_string {
-        let content_type = callback.content_type().to_ascii_lowercase();
-        let forms_and_xml = ["x-www-form-urlencoded", "/form-data", "/xml", "+xml"];
-        if forms_and_xml.iter().any(|kind| content_type.contains(kind)) {
-            notes.push(language.t("`callback.body` is sent as JSON, so this string arrives in quotes. To send a form or XML as it is, use `callback.body_text`.").into());
-        }
-    }
-    notes
-}
-
 pub fn unlimited_flow(name: &str, language: Language) -> String {
     language
         .t("The flow {} has no limits. Check its name, or set them with 'xcron flow set'.")
@@ -201,37 +167,6 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-
-    fn notes_of(mut callback: Value) -> String {
-        callback["url"] = json!("http://h/");
-        let task = json!({"schedule": {"every": "1d"}, "callback": callback}).to_string();
-        let task = crate::form::read::whole(task.as_bytes(), "default", 0).expect("valid");
-        without_effect(&task, |_| true, Language::English).concat()
-    }
-
-    #[test]
-    fn only_a_format_with_the_wrong_kind_of_year_has_a_note() {
-        let notes = |format: &str| notes_of(json!({"template": true, "body": format!("{{{{due:{format}}}}}")}));
-        for (format, advice) in [("%Y-W%V", "Use %G"), ("%y%-V", "Use %G"), ("%G-%m-%d", "Use %Y")] {
-            assert!(notes(format).contains(advice), "{format}");
-        }
-        for format in ["%G-W%V", "%Y-%m", "%Y-%m %G-W%V", "%Y%%V", "%Y-%W"] {
-            assert_eq!(notes(format), "", "{format}");
-        }
-    }
-
-    #[test]
-    fn only_a_json_string_sent_as_a_form_or_xml_has_a_note() {
-        for (field, content_type, has_note) in [
-            ("body", "application/x-www-form-urlencoded", true),
-            ("body", "application/SOAP+XML; charset=utf-8", true),
-            ("body", "application/json", false),
-            ("body_text", "text/xml", false),
-        ] {
-            let notes = notes_of(json!({field: "a=1", "content_type": content_type}));
-            assert_eq!(notes.contains("body_text"), has_note, "{field} as {content_type}");
-        }
-    }
 
     #[test]
     fn only_an_age_that_the_default_attempts_cannot_reach_has_a_note() {

@@ -7,7 +7,7 @@ use crate::features::periods::{self, form::PeriodFields, rule::PeriodRule};
 use crate::form::callback::{self, check_name};
 use crate::form::defaults::{self, Defaults};
 use crate::form::range::{duration_within, integer_within};
-use crate::form::{fixed_delay, json, outset, retry, schedule, schedule_patch, show, sizes};
+use crate::form::{fixed_delay, json, mistakes, outset, retry, schedule, schedule_patch, show, sizes};
 use crate::task::{Api, BodyForm, Callback, Definition, HistoryLimit, Misfire, MisfirePolicy, Overlap};
 use crate::template;
 use xcron_types::id::{Namespace, TaskId};
@@ -209,6 +209,7 @@ pub fn patched(old: &Definition, patch: &str, now_ms: u64) -> Result<(Definition
         new.bounds.clone_from(&old.bounds);
     }
     defaults::complete_patched(&mut new, old, patch, now_ms)?;
+    mistakes::check(&new.callback, Some(&old.callback))?;
 
     new.set_api(Api::V1);
     if changes.iter().all(|(name, _)| name != "overlap") {

@@ -3,17 +3,13 @@
 //! Stored work is exempt: a task may keep a URL that it has, and an import may bring any. That is safe, because each
 //! attempt checks its address again. The same rules apply with a proxy, which is asked only for permitted addresses.
 
-use std::time::Duration;
-
 use serde::Deserialize;
 
 use crate::ApiState;
-use crate::http::call::read_if_exists;
 use crate::http::{ApiError, Incoming, Input, Signature};
 use xcron_core::origin::origin_text;
 use xcron_core::task::{Callback, secret};
 use xcron_outbound::target_rules::BlockedAddress;
-use xcron_types::id::TaskId;
 use xcron_types::problem::Code;
 
 const IMPORT: &str = "Xcron-Import";
@@ -37,7 +33,7 @@ impl Input for IsImport {
 }
 
 /// The URLs of a write whose IP addresses this node blocks.
-pub(crate) struct BlockedUrls(Vec<BlockedUrl>);
+pub(super) struct BlockedUrls(Vec<BlockedUrl>);
 
 struct BlockedUrl {
     /// The path of the URL's field, such as `callback.url`.
@@ -65,12 +61,12 @@ struct OnResultOutline {
 
 impl BlockedUrls {
     /// Returns `None` if no URL of `callback` is blocked.
-    pub(crate) fn of_callback(api: &ApiState, callback: &Callback) -> Option<Self> {
+    pub(super) fn of_callback(api: &ApiState, callback: &Callback) -> Option<Self> {
         Self::among(api, callback.urls())
     }
 
     /// Returns `None` if `patch` sets no blocked URL. An invalid patch is left for the task's leader to refuse.
-    pub(crate) fn of_patch(api: &ApiState, patch: &str) -> Option<Self> {
+    pub(super) fn of_patch(api: &ApiState, patch: &str) -> Option<Self> {
         let PatchOutline { callback } = serde_json::from_str(patch).ok()?;
         let result_url = callback.on_result.and_then(|on_result| on_result.url);
 
@@ -94,21 +90,10 @@ impl BlockedUrls {
         (!blocked.is_empty()).then_some(Self(blocked))
     }
 
-    /// Fails unless the task `id` has these URLs already. `id` is `None` if the node would generate one.
-    pub(crate) async fn refuse_unless_stored(
-        self,
-        api: &ApiState,
-        limit: Option<Duration>,
-        id: Option<&TaskId>,
-    ) -> Result<(), ApiError> {
-        let stored = match id {
-            Some(id) => Box::pin(read_if_exists(api, limit, id)).await?,
-            None => None,
-        };
-        let stored_callback = stored.as_ref().map(|view| &view.task.definition.callback);
-
+    /// Fails unless the `stored` callback has these URLs already.
+    pub(super) fn refuse_unless_in(self, stored: Option<&Callback>) -> Result<(), ApiError> {
         for blocked in self.0 {
-            if !stored_callback.is_some_and(|callback| blocked.is_in(callback)) {
+            if !stored.is_some_and(|callback| blocked.is_in(callback)) {
                 let message = format!(
                     "`{}` cannot be called: the node blocks {}",
                     blocked.field, blocked.cause

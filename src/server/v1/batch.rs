@@ -38,7 +38,7 @@ use xcron_types::v1::{self, BatchResponse, BatchResult};
 
 use input::{Array, Input, Items, Lines};
 pub use places::BatchPlaces;
-use stored::{FinalHealths, read_finished, refuse_blocked};
+use stored::{FinalHealths, read_finished, refuse_questionable};
 
 mod input;
 mod places;
@@ -249,9 +249,9 @@ impl Batch {
             mut items,
             reservation: _reservation,
         } = items;
-        let blocked = self.blocked_creates(&items);
-        refuse_blocked(&api, self.context.timeout, blocked, &mut items).await;
         self.apply_defaults(&api, &mut items).await;
+        let questionable = self.questionable_creates(&items);
+        refuse_questionable(&api, self.context.timeout, questionable, &mut items).await;
         let (requests, refused) = self.requests(items);
         if let Some(trail) = &self.trail {
             for request in &requests {

@@ -9,8 +9,8 @@ use notes::{ResponseNotes, read_notes_on_runs};
 use responses::{TaskDeleted, WriteResponse};
 
 use crate::auth::url_visibility::UrlVisibility;
-use crate::http::addresses::BlockedUrls;
 use crate::http::call::{self, random_id, random_key, write};
+use crate::http::objections::Objections;
 use crate::http::{
     ApiError, Conditions, Context, DEFINITIONS, IdempotencyKey, IfMatch, Incoming, Input, Json, JsonBytes, Operation,
     Query, QueryFirst, READS, Routes, Signature, TaskInPath, Upserted, WRITES, WithEtag,
@@ -270,8 +270,10 @@ async fn update(
     api.jobs.require_public_url_for_patch(&patch)?;
     // The body can be large, so free it before waiting for the write.
     drop(body);
-    if let Some(blocked) = BlockedUrls::of_patch(&api, &patch) {
-        blocked.refuse_unless_stored(&api, options.timeout, Some(&id)).await?;
+    if let Some(objections) = Objections::to_patch(&api, &patch) {
+        objections
+            .refuse_unless_stored(&api, options.timeout, Some(&id))
+            .await?;
     }
 
     let intent = match (api.directory.is_upgraded(), restarts) {

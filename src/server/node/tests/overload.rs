@@ -68,7 +68,10 @@ async fn above_its_limit_a_group_refuses_with_1009_and_retry_after() {
     node.all_led().await;
     // The entry that begins the current rules would take one of the proposer's places.
     for group in node.groups.iter() {
-        wait_until("the rules have begun", || is_upgraded(group.store().as_ref()) == Ok(true)).await;
+        wait_until("the rules have begun", || {
+            is_upgraded(group.store().as_ref()) == Ok(true)
+        })
+        .await;
     }
 
     let app = crate::open(crate::app(api_of(&node)));

@@ -8,8 +8,8 @@ use futures_util::{StreamExt, stream};
 
 use crate::ApiState;
 use crate::http::ApiError;
-use crate::http::addresses::BlockedUrls;
 use crate::http::call::read_final_health;
+use crate::http::objections::Objections;
 use crate::v1::batch::Batch;
 use crate::v1::defaults::complete;
 use xcron_cluster::router::CallResult;
@@ -22,23 +22,27 @@ use xcron_types::v1::Health;
 const READS_AT_ONCE: usize = 64;
 
 impl Batch {
-    /// The creates among `items` that have a blocked IP address.
-    pub(super) fn blocked_creates(&self, items: &[Result<BatchItem, ApiError>]) -> Vec<BlockedCreate> {
-        let mut blocked = Vec::new();
+    /// The creates among `items` to which there is an objection.
+    pub(super) fn questionable_creates(&self, items: &[Result<BatchItem, ApiError>]) -> Vec<QuestionableCreate> {
+        let mut questionable = Vec::new();
         if self.is_import {
-            return blocked;
+            return questionable;
         }
 
         for (position, item) in items.iter().enumerate() {
             if let Ok(BatchItem::Create(id, definition, _)) = item
-                && let Some(urls) = BlockedUrls::of_callback(&self.api, &definition.callback)
+                && let Some(objections) = Objections::to_callback(&self.api, &definition.callback)
             {
                 let id_from_key = || self.key.map(|_| self.new_id(self.index + position as u64));
                 let id = id.clone().or_else(id_from_key);
-                blocked.push(BlockedCreate { position, id, urls });
+                questionable.push(QuestionableCreate {
+                    position,
+                    id,
+                    objections,
+                });
             }
         }
-        blocked
+        questionable
     }
 
     /// Completes the items whose defaults depend on their stored tasks. Most batches have none. All reads together get a
@@ -72,24 +76,29 @@ impl Batch {
     }
 }
 
-pub(super) struct BlockedCreate {
+pub(super) struct QuestionableCreate {
     /// The position among the items that are done together.
     position: usize,
     /// `None` if the task would get a random id.
     id: Option<TaskId>,
-    urls: BlockedUrls,
+    objections: Objections,
 }
 
-/// Replaces each of the `blocked` items by its error, unless it repeats the URLs of a stored task.
-pub(super) async fn refuse_blocked(
+/// Replaces each of the `questionable` items by its error, unless it repeats a stored task.
+pub(super) async fn refuse_questionable(
     api: &ApiState,
     limit: Option<Duration>,
-    blocked: Vec<BlockedCreate>,
+    questionable: Vec<QuestionableCreate>,
     items: &mut [Result<BatchItem, ApiError>],
 ) {
     let mut checks = Vec::new();
-    for BlockedCreate { position, id, urls } in blocked {
-        checks.push(async move { (position, urls.refuse_unless_stored(api, limit, id.as_ref()).await) });
+    for QuestionableCreate {
+        position,
+        id,
+        objections,
+    } in questionable
+    {
+        checks.push(async move { (position, objections.refuse_unless_stored(api, limit, id.as_ref()).await) });
     }
 
     for (position, result) in join_all(checks).await {

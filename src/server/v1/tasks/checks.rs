@@ -1,11 +1,12 @@
-//! Checks the callback of a task that is created or replaced: its size (`core/form/sizes.rs`), and its address
-//! (`http/addresses.rs`). A stored task may keep what it has, and an imported task is exempt.
+//! Checks the callback of a task that is created or replaced: its size (`core/form/sizes.rs`), its address and its
+//! mistakes (`http/objections.rs`). A stored task may keep what it has, and an imported task is exempt.
 
 use std::time::Duration;
 
 use crate::ApiState;
 use crate::auth::access::Caller;
-use crate::http::addresses::{BlockedUrls, IsImport};
+use crate::http::addresses::IsImport;
+use crate::http::objections::Objections;
 use crate::http::{ApiError, Incoming, Input, Signature};
 use crate::v1::reads::read_task;
 use xcron_core::form::sizes;
@@ -47,9 +48,9 @@ impl CallbackChecks {
         callback: &Callback,
     ) -> Result<(), ApiError> {
         if !self.is_import
-            && let Some(blocked) = BlockedUrls::of_callback(api, callback)
+            && let Some(objections) = Objections::to_callback(api, callback)
         {
-            blocked.refuse_unless_stored(api, timeout, id).await?;
+            objections.refuse_unless_stored(api, timeout, id).await?;
         }
         self.check_size(api, timeout, id, callback).await
     }
