@@ -42,7 +42,7 @@ def parse_arguments(by_name: dict[str, Case]) -> argparse.Namespace:
     parser.add_argument("programs", nargs="+", type=executable, metavar="PROGRAM", help="an xcron binary")
     parser.add_argument("--rounds", type=positive, default=1, help="turns for each program (default: 1)")
     parser.add_argument("--millions", type=positive, default=10, help="size of the import of `pending` (default: 10)")
-    parser.add_argument("--count", type=positive, default=100_000, help="number of timers in `move` (default: 100,000)")
+    parser.add_argument("--count", type=positive, default=100_000, help="number of timers in `move` and `day-outage` (default: 100,000)")
     parser.add_argument("--nodes", type=int, choices=[1, 3], default=1, help="cluster size of `instructions`, `order-cpu` and `timers` (default: 1)")
     parser.add_argument("--profiles", metavar="FOLDER", help="keeps the profiles of `instructions`, for callgrind_annotate")
     timers = parser.add_argument_group("options of the `timers` cases")

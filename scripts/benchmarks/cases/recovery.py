@@ -7,7 +7,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 from unittest.mock import patch
 
-from benchmarks.trial import MILLION, Figures, Trial, call, free_address, until
+from benchmarks.trial import Figures, Trial, call, free_address, until
 
 ORDERS = 100_000
 BROKEN_ORDERS = ORDERS // 20
@@ -122,27 +122,28 @@ def disk_bytes(trial: Trial) -> int:
 
 
 def day_outage(trial: Trial) -> Figures:
-    """Takes a million default timers on one node through a day's outage. Needs nginx and libfaketime."""
+    """Takes `--count` default timers on one node through a day's outage. Needs nginx and libfaketime."""
+    orders = trial.arguments.count
     url = start_shop(trial)
     start_cluster(trial, 1)
     (trial.folder / "down").touch()
 
     due = int(time.time()) + HOUR_SECS
-    create_orders(trial, range(MILLION), due, url)
-    figures = {"MB before": trial.memory_mb(), "disk bytes per order before": disk_bytes(trial) / MILLION}
+    create_orders(trial, range(orders), due, url)
+    figures = {"MB before": trial.memory_mb(), "disk bytes per order before": disk_bytes(trial) / orders}
 
     ahead_secs = due - time.time()
     set_clocks(trial, ahead_secs)
     wait_out_outage(trial, due, 24 * HOUR_SECS, ahead_secs)
     figures |= {
         "MB at the end of the outage": trial.memory_mb(),
-        "disk bytes per order at the end": disk_bytes(trial) / MILLION,
-        "requests per order": (trial.folder / "failures").stat().st_size / MILLION,
+        "disk bytes per order at the end": disk_bytes(trial) / orders,
+        "requests per order": (trial.folder / "failures").stat().st_size / orders,
     }
 
     (trial.folder / "down").unlink()
     repaired = time.time()
-    finished = trial.last_arrival(MILLION)
+    finished = trial.last_arrival(orders)
     return figures | {"finished s": finished - repaired, "peak MB": trial.memory_mb("VmHWM")}
 
 
