@@ -19,10 +19,11 @@ async fn no_write_adds_a_year_that_does_not_fit_the_week() {
     shop.send(Method::POST, "tasks", weekly("old", "http://127.0.0.1:9/"))
         .await;
 
+    let without_id = json!({"schedule": {"every": "7d"}, "callback": {"url": WRONG_WEEK}});
     for (method, path, body) in [
         (Method::POST, "/v1/tasks", weekly("new", WRONG_WEEK)),
         (Method::POST, "/v1/tasks:batch", json!([weekly("new", WRONG_WEEK)])),
-        (Method::PUT, "/v1/tasks/old", weekly("old", WRONG_WEEK)),
+        (Method::PUT, "/v1/tasks/old", without_id),
         (Method::PATCH, "/v1/tasks/old", json!({"callback": {"url": WRONG_WEEK}})),
     ] {
         let reply = client_of(&shop.node).request(method, path, body.to_string()).await;
