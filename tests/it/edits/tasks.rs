@@ -208,6 +208,7 @@ async fn a_timer_in_flight_cannot_be_postponed_even_under_a_pause() {
         .refusal(Method::POST, "tasks/t/touch", json!({"after": "1h"}))
         .await;
     assert_eq!(refusal.as_deref(), Some("already_sent"));
+    shop.sink.release();
 }
 
 #[tokio::test(flavor = "multi_thread")]
