@@ -64,11 +64,7 @@ impl Messenger for Channels {
             recorder.lock().runs.posted.push(posted);
             tokio::time::sleep(half).await;
             if fails {
-                return Err(NotSent {
-                    cause: "the service is unavailable".to_owned(),
-                    is_permanent: false,
-                    retry_after_ms: None,
-                });
+                return Err(NotSent::transient("the service is unavailable"));
             }
             Ok("ok".to_owned())
         })

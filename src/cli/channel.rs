@@ -21,6 +21,7 @@ pub(super) const EXAMPLES: &str = "\
 Examples:
   xcron channel set chat --kind slack --url-env SLACK_WEBHOOK_URL
   xcron channel set robot --kind dingtalk --url-file robot.url --secret-file robot.secret
+  xcron channel set pager --kind pagerduty --secret-env PAGERDUTY_KEY
   xcron channel set mail --kind email --url smtp://mail.example:587 --from xcron@example.com \\
       --to ops@example.com --username xcron --password-env SMTP_PASSWORD
   xcron channel set mail --to ops@example.com,dev@example.com
@@ -29,7 +30,8 @@ Examples:
 
 Other users of this machine can read a command's arguments, so pass secrets in a file or a variable.";
 const NAME: &str = "The channel's name";
-const URL: &str = "The webhook URL, or for email smtp://HOST:PORT or smtps://HOST:PORT [default: the stored URL]";
+const URL: &str =
+    "The webhook URL, or for email smtp://HOST:PORT or smtps://HOST:PORT [default: the stored URL, or PagerDuty's]";
 /// Size limit for a file that holds a secret. The longest allowed URL fits even in UTF-16.
 const FILE_BYTES_MAX: u64 = 16 << 10;
 
@@ -46,7 +48,7 @@ pub(super) enum Command {
     Set {
         #[command(flatten)]
         change: Box<Change>,
-        /// The service: slack, dingtalk, feishu, wecom, webhook or email; another one replaces the channel [default: the stored kind]
+        /// The service: slack, teams, discord, dingtalk, feishu, wecom, pagerduty, webhook or email; another one replaces the channel [default: the stored kind]
         #[arg(long)]
         kind: Option<ChannelKind>,
     },
@@ -87,13 +89,13 @@ pub(super) struct Fields {
     /// Read the URL from this environment variable
     #[arg(long, value_name = "VARIABLE", group = "url_source")]
     url_env: Option<String>,
-    /// For dingtalk and feishu: the robot's signing secret
+    /// For dingtalk and feishu: the robot's signing secret; for pagerduty: the integration key
     #[arg(long, group = "secret_source")]
     secret: Option<String>,
-    /// Read the signing secret from this file
+    /// Read the secret from this file
     #[arg(long, value_name = "FILE", group = "secret_source")]
     secret_file: Option<PathBuf>,
-    /// Read the signing secret from this environment variable
+    /// Read the secret from this environment variable
     #[arg(long, value_name = "VARIABLE", group = "secret_source")]
     secret_env: Option<String>,
     /// For webhook: sign each request with this secret; 'xcron secret NAME' prints it

@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use crate::deliver::HttpDeliver;
 use xcron_core::features::alerts::channel::{Channel, Mail, NotSent, PARTLY_SENT, Sent, render};
 use xcron_core::features::alerts::message::AlertMessage;
+use xcron_core::features::alerts::pacing::SlotRequest;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::secret::ClusterSecret;
 use xcron_storage::header_keys::HeaderKeys;
@@ -32,6 +33,11 @@ pub trait Messenger: Debug + Send + Sync {
     ) -> BoxFuture<'static, Result<Receipt, NotSent>> {
         let sending = self.send(key, channel, message);
         Box::pin(async move { sending.await.map(Receipt::from_untyped_reply) })
+    }
+
+    /// The request with which the caller must get a rate-limit slot before it sends to the channel.
+    fn slot_request(&self, key: &str, channel: &Channel) -> SlotRequest {
+        SlotRequest::new(key, channel)
     }
 }
 
@@ -71,6 +77,11 @@ impl Messenger for NetworkMessenger {
     fn send(&self, key: &str, channel: &Channel, message: &AlertMessage) -> BoxFuture<'static, Sent> {
         let sending = self.send_with_receipt(key, channel, message);
         Box::pin(async move { sending.await.map(|receipt| receipt.reply) })
+    }
+
+    /// One URL is encrypted differently for each channel, so only the decrypted one identifies the destination.
+    fn slot_request(&self, key: &str, channel: &Channel) -> SlotRequest {
+        SlotRequest::new(key, &self.header_keys.open_channel(key, channel.clone()))
     }
 
     /// Decrypts the channel's secrets, and tries once to send the message. `storage_key` is the name under which the
@@ -128,7 +139,9 @@ impl NetworkMessenger {
     /// the connection's error.
     async fn send_by_http(&self, channel: &Channel, message: &AlertMessage) -> Result<Receipt, NotSent> {
         let now_ms = self.clock.real_ms();
-        let post = post::compose(channel, message, self.dashboard.as_deref(), &self.secret, now_ms)?;
+        let Some(post) = post::compose(channel, message, self.dashboard.as_deref(), &self.secret, now_ms)? else {
+            return Ok(Receipt::from_untyped_reply(String::new()));
+        };
         let result = self.deliver.post(post.url, post.headers, post.json).await;
         let response = result.map_err(|failure| redact_failure(channel, &failure))?;
 

@@ -18,7 +18,8 @@ use xcron_core::directory::Directory;
 use xcron_core::features::alerts::channel::{ChannelKind, render};
 use xcron_core::features::alerts::event::excerpt;
 use xcron_core::features::alerts::incidents::{Evidence, IncidentLog, IncidentUpdate, Notice, Observations};
-use xcron_core::features::alerts::rows::MailboxId;
+use xcron_core::features::alerts::paging::gets_pages;
+use xcron_core::features::alerts::rows::{Mailbox, MailboxId};
 use xcron_core::features::alerts::rule::Rule;
 use xcron_core::features::alerts::rules::rule_id;
 use xcron_core::features::alerts::shared::SharedOp;
@@ -264,9 +265,23 @@ impl<'a> Review<'a> {
         // A failed write needs no handling, because the next review comes to the same conclusions.
         if notice.is_some() || new_incidents != old_incidents {
             let update = IncidentUpdate::new(mailbox_id.clone(), new_incidents, notice.as_ref());
-            let raft_op = update.into_op(notice.as_ref(), api.directory.is_upgraded());
+            let raft_op = match &notice {
+                Some(notice) if self.keeps_pages(&mailbox) => update.into_op_with_pages(notice, &mailbox),
+                _ => update.into_op(notice.as_ref(), api.directory.is_upgraded()),
+            };
             api.alerts.edit_incidents(&mailbox_id.namespace, raft_op).await;
         }
+    }
+
+    /// Whether the mailbox's notices come with pages, which the previous release cannot read.
+    fn keeps_pages(&self, mailbox: &Mailbox) -> bool {
+        let Some(channel) = self.directory.channels.get(&mailbox.id.channel_key()) else {
+            return false;
+        };
+        // A pager or a stored page proves the upgrade, even while this node has not heard from all others.
+        let is_upgraded =
+            channel.kind == ChannelKind::Pagerduty || !mailbox.pages.is_empty() || self.api.directory.is_upgraded();
+        gets_pages(channel.kind) && is_upgraded
     }
 
     /// Reads the cluster's health. Only a rule that covers the whole cluster gets the details about its nodes.

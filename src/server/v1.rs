@@ -16,7 +16,7 @@ mod batch;
 mod bulk;
 mod bursts;
 mod calendars;
-mod channels;
+pub(crate) mod channels;
 mod clock;
 mod cluster;
 mod defaults;

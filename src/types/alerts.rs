@@ -16,7 +16,7 @@ use crate::v1::ID_PATTERN;
 
 mod notification;
 
-pub use notification::{AlertNotification, NotifiedCount, NotifiedEvent};
+pub use notification::{AlertNotification, NotifiedCount, NotifiedEvent, NotifiedIncident};
 
 /// The name of the alert rule that is created with a namespace's first channel.
 pub const FALLBACK_RULE: &str = "fallback";
@@ -37,6 +37,12 @@ named_enum! {
         Webhook = "webhook",
         /// An SMTP server.
         Email = "email",
+        /// A `PagerDuty` service, which gets one alert for each incident.
+        Pagerduty = "pagerduty",
+        /// A workflow of Microsoft Teams that is triggered by a webhook.
+        Teams = "teams",
+        /// A webhook of a Discord channel.
+        Discord = "discord",
     }
 }
 
@@ -47,10 +53,11 @@ pub struct ChannelDefinition {
     /// The service that receives the alerts.
     pub kind: ChannelKind,
     /// The webhook URL that the service gave you. For `email`, the server: `smtp://host:587` with STARTTLS, or `smtps://host:465`
-    /// with implicit TLS.
+    /// with implicit TLS. For `pagerduty`: `https://events.pagerduty.com/v2/enqueue`, or that of your region.
     #[schemars(length(max = URL_BYTES_MAX))]
     pub url: String,
-    /// For `dingtalk` and `feishu`: the robot's signing secret. Default: unsigned.
+    /// For `dingtalk` and `feishu`: the robot's signing secret. Default: unsigned. Required for `pagerduty`: the
+    /// integration key.
     #[serde(default, skip_serializing_if = "is_default")]
     #[schemars(length(max = CHANNEL_SECRET_BYTES_MAX))]
     pub secret: Option<String>,
@@ -264,7 +271,7 @@ pub struct AlertConditions {
     #[serde(default, skip_serializing_if = "is_default")]
     pub cluster: Option<bool>,
     /// Send a few messages for each incident, including the health report's findings, instead of a digest of all
-    /// events. Default: `true` for chats and mail, and `false` for webhooks.
+    /// events. Default: `true` for chats and mail, and `false` for webhooks. `pagerduty` always gets incidents.
     #[serde(default, skip_serializing_if = "is_default")]
     pub incidents: Option<bool>,
     /// Report nothing, and keep the matching tasks out of the rule that covers the cluster. Needs a token for all

@@ -455,7 +455,7 @@ pub const ALERT_EXCERPT_BYTES_MAX: usize = 512;
 pub const ALERT_TARGET_BYTES_MAX: usize = 128;
 /// Shortest duration in a condition of an alert rule, in milliseconds. A run that is quicker is checked against no rule.
 pub const ALERT_DURATION_MS_MIN: u64 = 1_000;
-/// The first and the longest pause before an alert message is sent again, in milliseconds.
+/// The first pause before an alert message is sent again, and the pause after a permanent error, in milliseconds.
 pub const ALERT_RETRY_MS_MIN: u64 = 1_000;
 pub const ALERT_RETRY_MS_MAX: u64 = 5 * 60_000;
 /// Longest pause that a channel's service can ask for, in milliseconds.

@@ -15,6 +15,7 @@ use crate::harness::sink::Sink;
 use services::Services;
 use xcron_types::signature::SigningSecret;
 
+mod pagers;
 mod services;
 
 /// The status and the problem code of a response.

@@ -11,6 +11,7 @@ use tokio::process::{Child, Command};
 use crate::harness::command::xcron;
 use crate::harness::eventually;
 use crate::harness::node::Place;
+use crate::harness::sink::Sink;
 
 struct Machine(Place);
 
@@ -180,6 +181,29 @@ fn setup_needs_a_choice_of_backup_and_of_its_key() {
         assert!(said.contains(advice), "{said}");
         assert!(!machine.0.path("etc").exists());
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn setup_checks_the_key_of_a_pager_first_and_sends_it_a_test_alert() {
+    let (machine, pager) = (Machine(Place::new()), Sink::start().await);
+    let line = format!(
+        "setup {} --backup none --allow-targets 127.0.0.1 --chat pagerduty --chat-url-env URL --chat-secret-env KEY \
+         --directory {} --data {}",
+        host(40),
+        machine.file(""),
+        machine.0.data().display()
+    );
+    let (home, url) = (machine.0.path("home").display().to_string(), pager.url("/accept/"));
+    let set_up = |key: &str| xcron(&line, &[("XDG_CONFIG_HOME", &home), ("URL", &url), ("KEY", key)]);
+
+    let (code, _, errors) = set_up("short");
+    assert!(code == 2 && errors.contains("--chat-secret-env"), "{errors}");
+    assert!(!machine.0.path("etc").exists());
+
+    let (code, _, errors) = set_up(&"k".repeat(32));
+    assert_eq!(code, 0, "{errors}");
+    let event: serde_json::Value = serde_json::from_slice(&pager.arrivals()[0].body).expect("JSON");
+    assert_eq!(event["payload"]["summary"], "xcron: test message");
 }
 
 #[test]

@@ -8,6 +8,7 @@ use crate::exit::usage;
 use crate::installed::SETTINGS;
 use crate::online::Api;
 use crate::setup::join_file::JoinFile;
+use xcron_core::task::HIDDEN;
 use xcron_types::alerts::{AlertConditions, AlertDefinition, ChannelDefinition, ChannelKind};
 
 const CHANNEL: &str = "chat";
@@ -16,7 +17,7 @@ const CHANNEL: &str = "chat";
 #[derive(Debug, clap::Args)]
 #[group(id = "alerting", conflicts_with_all = ["renew", "print_join_file"])]
 pub(super) struct Flags {
-    /// Report incidents to this kind of chat: slack, dingtalk, feishu or wecom
+    /// Report incidents to this service: slack, teams, discord, dingtalk, feishu, wecom or pagerduty
     #[arg(long, value_name = "KIND")]
     chat: Option<ChannelKind>,
     /// Read the chat's webhook URL from this file
@@ -25,7 +26,7 @@ pub(super) struct Flags {
     /// Read the chat's webhook URL from this environment variable
     #[arg(long, value_name = "VARIABLE", requires = "chat")]
     chat_url_env: Option<String>,
-    /// Read the signing secret of a dingtalk or feishu robot from this environment variable
+    /// Read the signing secret of a dingtalk or feishu robot, or the integration key for pagerduty, from this environment variable
     #[arg(long, value_name = "VARIABLE", requires = "chat")]
     chat_secret_env: Option<String>,
     /// Read the push URL of a monitor that alerts on silence from this file
@@ -53,15 +54,26 @@ impl Flags {
     fn read_chat(&self, kind: ChannelKind) -> anyhow::Result<ChannelDefinition> {
         if matches!(kind, ChannelKind::Email | ChannelKind::Webhook) {
             return Err(usage(format!(
-                "--chat must be slack, dingtalk, feishu or wecom; for {kind}, use 'xcron channel set' afterwards"
+                "--chat must be slack, teams, discord, dingtalk, feishu, wecom or pagerduty; for {kind}, use 'xcron channel set' afterwards"
             )));
         }
-        let Some(url) = secret(None, self.chat_url_file.clone(), self.chat_url_env.clone())? else {
-            return Err(usage("--chat needs --chat-url-file or --chat-url-env"));
+        let url = match secret(None, self.chat_url_file.clone(), self.chat_url_env.clone())? {
+            Some(url) => url,
+            // The node then uses the service's own URL.
+            None if kind == ChannelKind::Pagerduty => HIDDEN.to_owned(),
+            None => return Err(usage("--chat needs --chat-url-file or --chat-url-env")),
         };
 
         let mut channel = ChannelDefinition::new(kind, url);
         channel.secret = secret(None, None, self.chat_secret_env.clone())?;
+
+        // The node would refuse the channel only after the cluster has been set up.
+        if let Err(invalid) = xcron_core::form::channel::read(channel.clone(), None) {
+            let reason = invalid
+                .to_string()
+                .replace("`secret`", "the value of --chat-secret-env");
+            return Err(usage(reason.replace("`url`", "the chat's URL")));
+        }
         Ok(channel)
     }
 }

@@ -1,6 +1,8 @@
 //! Routes the requests for alerts. Rules go to every group. Events go to their namespace's home group (the Raft group
 //! that the hash of the namespace's name selects), which also tracks the delivery status of the namespace's channels.
 
+use std::time::Duration;
+
 use crate::peer::BoxFuture;
 use crate::raft::Group;
 use crate::router::CallResult;
@@ -12,11 +14,13 @@ use xcron_core::apply::View;
 use xcron_core::auxiliary::{AuxKey, AuxRow};
 use xcron_core::directory::Directory;
 use xcron_core::features::alerts::incidents::IncidentLog;
+use xcron_core::features::alerts::pacing::SlotRequest;
 use xcron_core::features::alerts::rows::{Delivery, KeptMessage, Mailbox, MailboxId, SentMessages};
 use xcron_core::features::alerts::rules::{RuleSet, home_of};
 use xcron_core::features::alerts::shared::SharedOp;
 use xcron_core::op::alert::AlertOp;
 use xcron_core::op::{Op, Reply};
+use xcron_core::release::RELEASE;
 use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::id::GroupId;
 
@@ -51,6 +55,11 @@ pub trait AlertCalls: Send + Sync + 'static {
     /// Proposes an operation on the incidents of a namespace, and returns whether it is known to have taken effect.
     fn edit_incidents(&self, _namespace: &str, _op: SharedOp) -> BoxFuture<'_, bool> {
         Box::pin(std::future::ready(false))
+    }
+
+    /// Asks for a rate-limit slot. Returns zero if one message may be sent now, and otherwise when to ask again.
+    fn ask_for_slot(&self, _request: SlotRequest) -> BoxFuture<'_, Duration> {
+        Box::pin(std::future::ready(Duration::ZERO))
     }
 }
 
@@ -125,6 +134,12 @@ requests! { |replicas, group|
         to: (Route::Leader, home_of(namespace)),
         serve: messages(group.store(), namespace, rule)?,
     }
+    /// Asks the one node that paces all shared destinations. The reply is the wait in milliseconds.
+    AskForSlot(request: SlotRequest) -> u64 {
+        wire: ([28, 16], [18, 16]),
+        to: (Route::Leader, GroupId::DIRECTORY),
+        serve: replicas.ask_pacer(*request),
+    }
 }
 
 impl Router {
@@ -177,6 +192,19 @@ impl AlertCalls for Router {
     fn edit_incidents(&self, namespace: &str, op: SharedOp) -> BoxFuture<'_, bool> {
         let home = self.groups().group_of(home_of(namespace));
         Box::pin(async move { self.propose_alert(home, AlertOp::Shared(op)).await == Ok(true) })
+    }
+
+    fn ask_for_slot(&self, request: SlotRequest) -> BoxFuture<'_, Duration> {
+        Box::pin(async move {
+            if request.is_shared()
+                && self.0.hints.release() >= RELEASE
+                && let Ok(wait_ms) = self.call(AskForSlot(request)).await
+            {
+                return Duration::from_millis(wait_ms);
+            }
+            // Alerts must get out even if the directory has no leader, so this node then paces its own messages.
+            Duration::from_millis(self.0.replicas.ask_pacer(request))
+        })
     }
 }
 

@@ -16,6 +16,7 @@ use crate::router::turns::EditQueues;
 use xcron_core::apply::View;
 use xcron_core::auxiliary::FreezeStage;
 use xcron_core::directory::EditLog;
+use xcron_core::features::alerts::pacing::{Pacer, SlotRequest};
 use xcron_core::intent::{Decision, Intent, Moment, Rejection, Request, Undecided, Written, decide_unread};
 use xcron_core::op::{EncodedOps, LifecycleOp, Op, Reply};
 use xcron_core::secondary_index::{Facet, retired_ledgers};
@@ -62,6 +63,7 @@ pub struct Replicas(
     pub(super) Arc<ReplicaParts>,
     pub(super) Arc<Editing>,
     pub(super) Arc<Surveys>,
+    pub(super) Arc<parking_lot::Mutex<Pacer>>,
 );
 
 /// Lets one edit of the directory be decided at a time.
@@ -73,7 +75,7 @@ pub(super) struct Editing {
 
 impl Replicas {
     pub fn new(parts: ReplicaParts) -> Self {
-        Self(Arc::new(parts), Arc::default(), Arc::default())
+        Self(Arc::new(parts), Arc::default(), Arc::default(), Arc::default())
     }
 
     pub(super) fn groups(&self) -> &Groups {
@@ -91,6 +93,11 @@ impl Replicas {
     /// Returns the results of the leaders' background scans for overdue work.
     pub(super) fn background_scans(&self) -> &Surveys {
         &self.2
+    }
+
+    /// Asks this node's pacer for a slot for an alert message. See [`Pacer::ask`].
+    pub(super) fn ask_pacer(&self, request: SlotRequest) -> u64 {
+        self.3.lock().ask(request, self.0.clock.monotonic_ms())
     }
 
     /// How many groups the cluster has, besides the directory.

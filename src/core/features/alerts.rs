@@ -10,7 +10,8 @@
 //!
 //! `rules.rs` is a group's copy of the rules, `conditions.rs` decides what they report, and `event.rs` builds the
 //! events. `rows.rs` defines outboxes and mailboxes, and `sending.rs` decides when to send. For people,
-//! `incidents.rs` composes the messages instead. See doc/design/alerts.md#alerts.
+//! `incidents.rs` composes the messages instead, and `paging.rs` adds the keys that pagers need. `pacing.rs` keeps the
+//! services' rate limits. See doc/design/alerts.md#alerts.
 //!
 //! Each group gets its own copy of the rules through its log. The copy's version is the directory's revision, and a
 //! group accepts only a higher one. Writing a rule sends it to all groups, and a leader that has missed it proposes it
@@ -47,6 +48,8 @@ pub mod coverage;
 pub mod event;
 pub mod incidents;
 pub mod message;
+pub mod pacing;
+pub mod paging;
 pub mod rows;
 pub mod rule;
 pub mod rules;

@@ -16,14 +16,21 @@ const LOCAL_PART_BYTES_MAX: usize = 64;
 /// Maximum length of each dot-separated part of a host name (RFC 1035).
 const DOMAIN_LABEL_BYTES_MAX: usize = 63;
 
+/// The endpoint of `PagerDuty`'s Events API v2, except for accounts in its EU region.
+const PAGERDUTY_URL: &str = "https://events.pagerduty.com/v2/enqueue";
+const PAGERDUTY_KEY_CHARS: usize = 32;
+
 /// Validates an alert channel from a request, and converts it to its stored form.
 ///
 /// Responses show the channel's URL and secret as `***`. A request may send `***` back to keep the value that the `old`
 /// channel has. No error message quotes a secret.
-pub fn read(given: ChannelDefinition, old: Option<&Channel>) -> Result<Channel, Invalid> {
+pub fn read(mut given: ChannelDefinition, old: Option<&Channel>) -> Result<Channel, Invalid> {
     refuse_fields_of_other_kinds(&given)?;
     let kind = given.kind;
     let old = old.filter(|old| old.kind == kind);
+    if kind == ChannelKind::Pagerduty && given.url == HIDDEN && old.is_none() {
+        PAGERDUTY_URL.clone_into(&mut given.url);
+    }
 
     // `target` is the URL's scheme, host and port. The rest of the URL may contain a token, so it is a secret.
     let (target, url) = if given.url == HIDDEN {
@@ -63,6 +70,12 @@ fn read_secret(given: &ChannelDefinition, old: Option<&Channel>) -> Result<Optio
         ChannelKind::Email => ("password", &given.password),
         _ => ("secret", &given.secret),
     };
+
+    let is_routing_key = |text: &str| text == HIDDEN || text.len() == PAGERDUTY_KEY_CHARS;
+    if given.kind == ChannelKind::Pagerduty && !value.as_deref().is_some_and(is_routing_key) {
+        let expected = format_args!("the {PAGERDUTY_KEY_CHARS} characters of an Events API v2 integration key");
+        return Err(must_be(field, expected));
+    }
 
     let secret = match value.as_deref() {
         None => return Ok(None),
@@ -120,11 +133,11 @@ fn no_stored_value_error(field: &str, same: &str) -> Invalid {
 
 /// Rejects a field that this kind of channel does not use, such as `password` for a webhook.
 fn refuse_fields_of_other_kinds(given: &ChannelDefinition) -> Result<(), Invalid> {
-    use ChannelKind::{Dingtalk, Email, Feishu, Webhook};
+    use ChannelKind::{Dingtalk, Email, Feishu, Pagerduty, Webhook};
 
     // Each row has a field's name, whether the request sets it, and the kinds of channel that use it.
     let fields: [(&str, bool, &[ChannelKind]); 7] = [
-        ("secret", given.secret.is_some(), &[Dingtalk, Feishu]),
+        ("secret", given.secret.is_some(), &[Dingtalk, Feishu, Pagerduty]),
         ("sign_with", given.sign_with.is_some(), &[Webhook]),
         ("from", given.from.is_some(), &[Email]),
         ("to", !given.to.is_empty(), &[Email]),
@@ -136,7 +149,10 @@ fn refuse_fields_of_other_kinds(given: &ChannelDefinition) -> Result<(), Invalid
     for (field, is_given, kinds) in fields {
         if is_given && !kinds.contains(&given.kind) {
             let kinds: Vec<_> = kinds.iter().map(|kind| kind.name()).collect();
-            let kinds = kinds.join(" and ");
+            let kinds = match &kinds[..] {
+                [first @ .., last] if !first.is_empty() => format!("{} and {last}", first.join(", ")),
+                only => only.concat(),
+            };
             let kind = given.kind;
             return Err(malformed(format!(
                 "`{field}` is only for {kinds} channels, not for {kind}"

@@ -30,6 +30,9 @@ pub(crate) fn service(visit: &Visit, kind: ChannelKind) -> Phrase<'static> {
         ChannelKind::Wecom => visit.t("WeCom"),
         ChannelKind::Webhook => visit.t("Webhook"),
         ChannelKind::Email => visit.t("Email"),
+        ChannelKind::Pagerduty => visit.t("PagerDuty"),
+        ChannelKind::Teams => visit.t("Microsoft Teams"),
+        ChannelKind::Discord => visit.t("Discord"),
     }
 }
 
@@ -40,13 +43,18 @@ fn channel_fields(visit: &Visit) -> Vec<Field> {
     for (name, kind) in ChannelKind::ALL {
         service_choice = service_choice.option(name, service(visit, kind));
     }
-    let url_help = visit.t("The webhook URL from the service. For email, the server, such as smtp://mail.example:587. *** keeps a stored secret.");
+    let url_help = visit.t("The webhook URL from the service. For email, the server, such as smtp://mail.example:587. For PagerDuty, https://events.pagerduty.com/v2/enqueue. *** keeps a stored secret.");
 
     vec![
         service_choice,
         Field::new("url", Kind::Text, visit.t("URL")).wide().help(url_help),
         // `secret` holds the secret itself, whereas `sign_with` holds only the name of one.
-        Field::new("secret", Kind::Text, visit.t("The robot’s signing secret")).only_if_selected("dingtalk feishu"),
+        Field::new(
+            "secret",
+            Kind::Text,
+            visit.t("The robot’s signing secret, or PagerDuty’s integration key"),
+        )
+        .only_if_selected("dingtalk feishu pagerduty"),
         Field::new("sign_with", Kind::Text, visit.t("Signing secret"))
             .help(visit.t("Its name, such as billing."))
             .only_if_selected("webhook"),

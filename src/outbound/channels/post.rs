@@ -4,7 +4,9 @@ use http::{HeaderMap, HeaderValue};
 use serde_json::{Value, json};
 use url::Url;
 
-use xcron_core::features::alerts::channel::{Channel, ChannelKind, NotSent, notification, render};
+use xcron_core::features::alerts::channel::{
+    Channel, ChannelKind, NotSent, discord_message, notification, pagerduty_event, render, teams_message,
+};
 use xcron_core::features::alerts::message::AlertMessage;
 use xcron_runtime::secret::ClusterSecret;
 use xcron_types::signature::hmac_sha256_base64;
@@ -18,13 +20,15 @@ pub(super) struct Post {
 
 /// Builds the HTTP request that carries `message`, in the format of the channel's service, and signs it if the channel
 /// asks for that. The channel's secrets must already be decrypted. `now_ms` is the signature's Unix time.
+///
+/// `None` means that the message has nothing for this service.
 pub(super) fn compose(
     channel: &Channel,
     message: &AlertMessage,
     dashboard: Option<&str>,
     cluster_secret: &ClusterSecret,
     now_ms: u64,
-) -> Result<Post, NotSent> {
+) -> Result<Option<Post>, NotSent> {
     let mut url = Url::parse(&channel.url.0).map_err(|error| NotSent::permanent(format!("invalid URL: {error}")))?;
     let text = || render(message, channel.kind, dashboard).text;
     let secret = channel.secret.as_ref().map(|secret| &secret.0);
@@ -46,6 +50,18 @@ pub(super) fn compose(
             }
             body
         }
+        ChannelKind::Teams => teams_message(message, dashboard),
+        ChannelKind::Discord => {
+            // Without `wait`, Discord reports success even for a message that it does not save.
+            if url.query_pairs().all(|(name, _)| name != "wait") {
+                url.query_pairs_mut().append_pair("wait", "true");
+            }
+            discord_message(message, dashboard)
+        }
+        ChannelKind::Pagerduty => match pagerduty_event(message, secret.map_or("", String::as_str), dashboard) {
+            Some(event) => event,
+            None => return Ok(None),
+        },
         // An email channel never gets here, because mail is sent by SMTP.
         ChannelKind::Webhook | ChannelKind::Email => json!(notification(message, dashboard)),
     };
@@ -56,7 +72,7 @@ pub(super) fn compose(
     } else {
         HeaderMap::new()
     };
-    Ok(Post { url, headers, json })
+    Ok(Some(Post { url, headers, json }))
 }
 
 /// Adds the timestamp and the signature that a `DingTalk` bot expects to the URL's query.

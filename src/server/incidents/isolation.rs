@@ -12,8 +12,10 @@ use tokio::time::sleep;
 
 use crate::ApiState;
 use crate::incidents::{Subscription, subscriptions};
+use crate::v1::channels::wait_for_shared_slot;
 use xcron_core::directory::Directory;
 use xcron_core::features::alerts::message::{AlertMessage, EventDigest};
+use xcron_core::features::alerts::paging::{Page, PageState};
 use xcron_types::cluster::ClusterStatus;
 use xcron_types::id::{FireId, GroupId, NodeHex, NodeId, TaskKey};
 use xcron_types::instant::duration;
@@ -159,8 +161,13 @@ async fn check_and_notify_channel(
             && outage.is_announced
         {
             let text = all_clear_text(now.saturating_sub(outage.since));
-            let open_incidents = 0;
-            send_outage_notice(api, directory, subscription, text, open_incidents).await;
+            // Only this message resolves a pager's alert, so a failed one is repeated.
+            for _ in 0..ATTEMPTS_MAX {
+                if send_outage_notice(api, directory, subscription, text.clone(), PageState::Resolved).await {
+                    break;
+                }
+                sleep(RETRY_INTERVAL).await;
+            }
         }
         return None;
     }
@@ -168,8 +175,7 @@ async fn check_and_notify_channel(
     let mut outage = previous.unwrap_or_else(|| Outage::begin(now));
     if now >= outage.next_message && is_designated_sender(node, status) {
         let text = alarm_text(status, subscription, now.saturating_sub(outage.since));
-        let open_incidents = 1;
-        let is_sent = send_outage_notice(api, directory, subscription, text, open_incidents).await;
+        let is_sent = send_outage_notice(api, directory, subscription, text, PageState::Open).await;
         outage.note_attempt(is_sent, now);
     }
     Some(outage)
@@ -224,7 +230,7 @@ fn minutes(age: Duration) -> String {
 }
 
 /// Sends `text`, an alarm or an all-clear about the cluster's majority, to the subscription's channel. Returns whether
-/// the channel has accepted it. `open_incidents` is 1 for an alarm and 0 for an all-clear.
+/// the channel has accepted it. `state` is open for an alarm, and resolved for an all-clear.
 ///
 /// Without a majority the message cannot be stored in a queue, so it is sent directly, in a single attempt.
 async fn send_outage_notice(
@@ -232,12 +238,14 @@ async fn send_outage_notice(
     directory: &Directory,
     subscription: &Subscription<'_>,
     text: String,
-    open_incidents: u64,
+    state: PageState,
 ) -> bool {
     let key = subscription.mailbox_id.channel_key();
     let Some(channel) = directory.channels.get(&key) else {
         return false;
     };
+
+    wait_for_shared_slot(api, api.channels.messenger.slot_request(&key, channel)).await;
 
     let now_ms = api.clock.wall_ms();
     let mut message = AlertMessage {
@@ -247,7 +255,12 @@ async fn send_outage_notice(
         created_ms: now_ms,
         events: EventDigest::default(),
     };
+    // Every node gives the page the same key, so that a pager opens one alert even if both sides of a partition send.
+    let page_name = format!("{key}/{:?}/majority", subscription.mailbox_id.rule.0);
+    let page = Page::untracked(&page_name, state, "the cluster has lost its majority", &text);
+    let open_incidents = u64::from(state == PageState::Open);
     message.set_notice(text, open_incidents);
+    message.attach_pages(&[page]);
 
     let sent = api.channels.messenger.send(&key, channel, &message).await;
     if let Err(failure) = &sent {

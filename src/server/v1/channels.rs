@@ -15,8 +15,9 @@ use crate::v1::resource::{self, ApiResource, Name};
 use crate::v1::{fallback_rule, merge_patch};
 use crate::{ApiState, Shared};
 use xcron_core::directory::resource::Resource;
-use xcron_core::features::alerts::channel::{self, NotSent, Sent};
+use xcron_core::features::alerts::channel::{self, ChannelKind, NotSent, Sent};
 use xcron_core::features::alerts::message::{AlertMessage, EventDigest};
+use xcron_core::features::alerts::pacing::SlotRequest;
 use xcron_core::features::alerts::rows::Delivery;
 use xcron_core::flow::flow_key;
 use xcron_core::form::channel::read;
@@ -25,13 +26,15 @@ use xcron_outbound::channels::Messenger;
 use xcron_storage::header_keys::HeaderKeys;
 use xcron_types::alerts::{Channel, ChannelDefinition, ChannelFailure, ChannelTest, FALLBACK_RULE};
 use xcron_types::id::{FireId, Namespace, TaskKey};
-use xcron_types::json::{Invalid, Timestamp};
+use xcron_types::json::{Invalid, Timestamp, malformed};
 use xcron_types::problem::Code;
 use xcron_types::tasks::EmptyRequest;
 use xcron_types::tokens::Scope;
 
 /// How long a test message waits for the channel's service. Shorter than the default timeout of API clients.
 const TEST_TIME: Duration = Duration::from_secs(7);
+/// How much of that time a test message may wait for a rate-limit slot.
+const TEST_SLOT_TIME: Duration = Duration::from_secs(4);
 
 /// The dependencies of the routes for alert channels.
 #[derive(Clone, Debug)]
@@ -71,6 +74,7 @@ static PUT: Operation = Operation {
     examples: &[
         r#"{"kind":"slack","url":"https://hooks.slack.com/services/T000/B000/XXXX"}"#,
         r#"{"kind":"dingtalk","url":"https://oapi.dingtalk.com/robot/send?access_token=XXXX","secret":"SECXXXX"}"#,
+        r#"{"kind":"pagerduty","url":"https://events.pagerduty.com/v2/enqueue","secret":"XXXXXXXXXXXXXXXXXXXXXXXXXXXXXXXX"}"#,
         r#"{"kind":"webhook","url":"https://ops.example/alerts","sign_with":"ops"}"#,
         r#"{"kind":"email","url":"smtp://mail.example:587","from":"xcron@example.com","to":["ops@example.com"],"username":"xcron","password":"XXXX"}"#,
     ],
@@ -139,15 +143,40 @@ async fn test(
 /// Sends a test `message` to `channel`, and returns the reply of its service. Waits for at most `TEST_TIME`, or the
 /// request's timeout if that is shorter.
 async fn send_with_timeout(request: &ResourceRequest, channel: &channel::Channel, message: &AlertMessage) -> Sent {
+    let api = &request.api;
     let channel_key = request.resource_key();
-    let sending = request.api.channels.messenger.send(&channel_key, channel, message);
-
     let timeout = request.timeout().map_or(TEST_TIME, |timeout| timeout.min(TEST_TIME));
-    let Some(reply_or_failure) = within(Some(timeout), sending).await else {
+    let deadline = api.clock.monotonic() + timeout;
+
+    // Tests count too, or a script that tests every namespace's channel would get their robot blocked.
+    let slot = wait_for_shared_slot(api, api.channels.messenger.slot_request(&channel_key, channel));
+    if within(Some(timeout.min(TEST_SLOT_TIME)), slot).await.is_none() {
+        return Err(NotSent::transient(
+            "other messages have used up the service's rate limit; try again in a few seconds",
+        ));
+    }
+
+    let sending = api.channels.messenger.send(&channel_key, channel, message);
+    let time_left = deadline.saturating_sub(api.clock.monotonic());
+    let Some(reply_or_failure) = within(Some(time_left), sending).await else {
         let cause = format!("no reply within {} ms", timeout.as_millis());
         return Err(NotSent::transient(cause));
     };
     reply_or_failure
+}
+
+/// Waits until a message that bypasses the mailboxes may be sent, if its destination has a rate limit.
+pub(crate) async fn wait_for_shared_slot(api: &ApiState, request: SlotRequest) {
+    if !request.is_shared() {
+        return;
+    }
+    loop {
+        let wait = api.alerts.ask_for_slot(request).await;
+        if wait.is_zero() {
+            return;
+        }
+        tokio::time::sleep(wait).await;
+    }
 }
 
 /// Builds a test alert with a random id, so that no receiver drops it as a duplicate.
@@ -221,6 +250,7 @@ impl ApiResource for channel::Channel {
     /// Validates a channel and encrypts its secrets. A secret kept from the stored channel is re-encrypted with the
     /// current key.
     fn from_definition(request: &ResourceRequest, given: ChannelDefinition) -> Result<Self, Invalid> {
+        refuse_kind_during_upgrade(request, given.kind)?;
         let new = read(given, decrypted(request, request.stored_resource().ok()).as_ref())?;
         Ok(request
             .api
@@ -266,6 +296,18 @@ impl ApiResource for channel::Channel {
     fn audit_change(&self) -> Change {
         Change::of(&format!("channel to {}", self.target), &self.show())
     }
+}
+
+/// A node of the previous release would stop at a kind that it cannot read.
+fn refuse_kind_during_upgrade(request: &ResourceRequest, kind: ChannelKind) -> Result<(), Invalid> {
+    let is_new = matches!(kind, ChannelKind::Pagerduty | ChannelKind::Teams | ChannelKind::Discord);
+    let is_in_use = request.directory.channels.values().any(|channel| channel.kind == kind);
+    if is_new && !is_in_use && !request.api.directory.is_upgraded() {
+        return Err(malformed(format!(
+            "a {kind} channel needs this release on every node: complete the upgrade first (see 'xcron cluster status')"
+        )));
+    }
+    Ok(())
 }
 
 fn decrypted(request: &ResourceRequest, sealed: Option<&channel::Channel>) -> Option<channel::Channel> {

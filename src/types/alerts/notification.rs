@@ -27,6 +27,21 @@ pub struct AlertNotification {
     pub counts: Vec<NotifiedCount>,
     /// Up to 10 of the events.
     pub events: Vec<NotifiedEvent>,
+    /// With `when.incidents`: all open incidents, and those that have ended since the last message. Omitted if there
+    /// are none, and in the list of a rule's messages.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub incidents: Vec<NotifiedIncident>,
+}
+
+/// An incident, as a pager needs it.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NotifiedIncident {
+    /// Identifies the incident until it is resolved. A later incident may have the same key.
+    pub key: String,
+    /// `open`, `resolved`, or `happened` for an event such as a lost run, after which no `resolved` follows.
+    pub state: String,
+    /// What is or was wrong, in one line.
+    pub summary: String,
 }
 
 /// The number of events that have the same kind, target and reason.

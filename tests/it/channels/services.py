@@ -1,6 +1,6 @@
-"""Local stand-ins for Slack, DingTalk, Feishu and WeCom, a proxy, and real SMTP servers.
+"""Local stand-ins for the chat services and PagerDuty, a proxy, and real SMTP servers.
 
-The chat services check requests as their documentation says: format, signature, size and rate.
+The services check requests as their documentation says: format, signature, size and rate.
 Prints the ports as one line of JSON, and ends with its input. `GET /received` lists the accepted messages.
 With a folder of certificates as its argument, it also starts the SMTP servers, which need aiosmtpd.
 """
@@ -23,10 +23,12 @@ from urllib.parse import parse_qsl, urlsplit
 
 KEY = "hush-the-key"
 SECRET = "hush-the-secret"
+ROUTING_KEY = "hush-the-routing-key-of-32-chars"
 
 Reply = tuple[int, str]
 received: list[dict[str, Any]] = []
 accepted: dict[str, int] = {}
+open_alerts: set[str] = set()
 
 
 def is_too_fast(service: str, burst: int) -> bool:
@@ -92,11 +94,53 @@ def wecom(_key: str, query: dict[str, str], body: dict[str, Any], _size: int) ->
     return text
 
 
+def teams(key: str, _query: dict[str, str], body: dict[str, Any], size: int) -> Reply | str:
+    if key != KEY:
+        return 401, '{"error":{"code":"AuthorizationFailed"}}'
+    if size > 28000:
+        return 413, "too large"
+    attachment = body["attachments"][0]
+    if body["type"] != "message" or attachment["contentType"] != "application/vnd.microsoft.card.adaptive":
+        return 400, "no card"
+    return "\n".join(run["text"] for block in attachment["content"]["body"] for run in block["inlines"])
+
+
+def discord(key: str, query: dict[str, str], body: dict[str, Any], _size: int) -> Reply | str:
+    if key != KEY:
+        return 404, '{"message":"Unknown Webhook","code":10015}'
+    if not 0 < len(body["content"]) <= 2000:
+        return 400, '{"message":"Invalid Form Body","code":50035}'
+    if query.get("wait") != "true":
+        return 204, ""
+    return str(body["content"].removeprefix("```\n"))
+
+
+def pagerduty(_key: str, _query: dict[str, str], body: dict[str, Any], size: int) -> Reply | str:
+    """The text of an accepted event is what it has done to its alert."""
+    alert, action, payload = body.get("dedup_key", ""), body.get("event_action"), body.get("payload", {})
+    is_complete = 0 < len(payload.get("summary", "")) <= 1024 and payload.get("source")
+    is_trigger = action == "trigger" and is_complete and payload.get("severity") in ("critical", "error", "warning", "info")
+    if body.get("routing_key") != ROUTING_KEY:
+        return 400, f"Invalid routing key {body.get('routing_key')}"
+    if size > 512000 or not 0 < len(alert) <= 255 or not (is_trigger or action == "resolve"):
+        return 400, '{"status":"invalid event"}'
+
+    was_open = alert in open_alerts
+    if is_trigger:
+        open_alerts.add(alert)
+        return "repeated" if was_open else "opened"
+    open_alerts.discard(alert)
+    return "resolved" if was_open else "dropped"
+
+
 SERVICES = {
     "slack": (slack, (200, "ok")),
     "dingtalk": (dingtalk, errcode(0, "ok")),
     "feishu": (feishu, (200, '{"code":0,"data":{},"msg":"success"}')),
     "wecom": (wecom, errcode(0, "ok")),
+    "teams": (teams, (202, "")),
+    "discord": (discord, (200, '{"id":"1"}')),
+    "pagerduty": (pagerduty, (202, '{"status":"success"}')),
 }
 
 
@@ -125,6 +169,9 @@ class Handler(BaseHTTPRequestHandler):
         result = service(key, dict(parse_qsl(url.query)), json.loads(raw), len(raw))
         if isinstance(result, str):
             received.append({"service": name, "text": result, "body": json.loads(raw)})
+            if url.query == "silent=first" and len(received) == 1:
+                self.rfile.read()
+                return None
             return self.reply(*success)
         return self.reply(*result)
 

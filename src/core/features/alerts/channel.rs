@@ -1,14 +1,17 @@
-//! Alert channels: the destinations of alert messages, and their rate limits.
+//! Alert channels: the destinations of alert messages.
 
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+mod bodies;
+mod escape;
 mod notice;
 mod notification;
 mod reply;
 mod text;
 
+pub use bodies::{discord_message, pagerduty_event, teams_message};
 pub(crate) use notice::{FURTHER_TASKS_PREFIX, LIST_IS_CUT, NEW_TASKS_PREFIX};
 pub use notification::notification;
 pub use reply::ServiceReply;
@@ -16,7 +19,7 @@ pub use text::{Rendered, render, text_bytes_max};
 pub(crate) use text::{headline, word};
 pub use xcron_types::alerts::ChannelKind;
 
-/// An alert channel (a chat, webhook or email address) as stored in the directory, the replicated cluster settings. The
+/// An alert channel (a chat, pager, webhook or email address) as stored in the directory, the replicated cluster settings. The
 /// encoding is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Channel {
@@ -24,7 +27,7 @@ pub struct Channel {
     /// The scheme, host and port of `url`, which are not secret.
     pub target: String,
     pub url: Secret,
-    /// The signing secret of a chat bot, or the password for a mail server.
+    /// The signing secret of a chat bot, the routing key of a pager, or the password for a mail server.
     pub secret: Option<Secret>,
     /// The name of the secret that signs the requests of a webhook.
     pub sign_with: Option<String>,
@@ -59,16 +62,6 @@ impl fmt::Debug for Secret {
     }
 }
 
-/// The rate limit for messages to a channel's service.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct MessagePace {
-    /// Maximum number of messages in any window of `per_ms` milliseconds.
-    pub messages: u32,
-    pub per_ms: u64,
-    /// The shortest time between two messages.
-    pub gap_ms: u64,
-}
-
 /// Why a message was not sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NotSent {
@@ -76,6 +69,8 @@ pub struct NotSent {
     pub cause: String,
     /// Whether retrying the message will keep failing until somebody changes the channel or its service.
     pub is_permanent: bool,
+    /// Whether the service has turned the request down without being busy, so that the message itself may be the cause.
+    pub is_refused: bool,
     /// How long the service asked us to wait before sending any further message, in milliseconds.
     pub retry_after_ms: Option<u64>,
 }
@@ -92,19 +87,9 @@ pub fn without_reply(cause: &str) -> &str {
 }
 
 impl Channel {
-    /// The documented rate limit of the channel's service. Webhooks and mail servers document none, so they use
-    /// Slack's.
-    pub fn pace(&self) -> MessagePace {
-        let (messages, gap_ms) = match self.kind {
-            ChannelKind::Slack | ChannelKind::Webhook | ChannelKind::Email => (60, 1_000),
-            ChannelKind::Dingtalk | ChannelKind::Wecom => (20, 0),
-            ChannelKind::Feishu => (100, 200),
-        };
-        MessagePace {
-            messages,
-            per_ms: 60_000,
-            gap_ms,
-        }
+    /// Whether the receiver recognises a message that it gets twice, by its id or by the keys of its incidents.
+    pub(super) fn drops_repeats(&self) -> bool {
+        matches!(self.kind, ChannelKind::Webhook | ChannelKind::Pagerduty)
     }
 
     /// The values that are encrypted at rest.
@@ -137,6 +122,7 @@ impl NotSent {
         Self {
             cause: cause.into(),
             is_permanent: false,
+            is_refused: false,
             retry_after_ms: None,
         }
     }

@@ -129,6 +129,15 @@ impl IncidentUpdate {
             SharedOp::UpdateIncidents(Box::new(self))
         }
     }
+
+    /// Like [`Self::into_op`] in an upgraded cluster, but also stores the pages that go with the notice.
+    pub fn into_op_with_pages(self, notice: &Notice, mailbox: &Mailbox) -> SharedOp {
+        SharedOp::UpdateIncidentsAndPages {
+            update: Box::new(self),
+            is_for_team: notice.is_for_team,
+            pages: mailbox.pages_for(&notice.listed_incidents()),
+        }
+    }
 }
 
 impl IncidentLog {

@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 
 use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
 use crate::features::alerts::message::{AlertMessage, EventDigest};
+use crate::features::alerts::paging::Page;
 use crate::features::alerts::rules::{GroupRule, RuleSet, home_of};
+use crate::stored::{RecordError, Sections};
 use crate::task::RuleId;
 use xcron_types::id::{FireId, TaskKey};
 use xcron_types::instant::rfc3339_ms;
@@ -133,10 +135,25 @@ pub struct Mailbox {
     pub sent_ms: Option<u64>,
     /// Why the latest message could not be delivered, if it could not.
     pub failure: Option<SendFailure>,
+    /// The incidents that a pager or a webhook knows as open, or gets with `message`.
+    #[serde(skip)]
+    pub pages: Vec<Page>,
 }
+
+const PAGES_SECTION: u8 = 1;
 
 impl AuxRow for Mailbox {
     const KIND: AuxKind = AuxKind::AlertMessage;
+    const SECTIONS: &[u8] = &[PAGES_SECTION];
+
+    fn write_sections(&self, sections: &mut Sections<'_>) {
+        sections.put(PAGES_SECTION, (!self.pages.is_empty()).then_some(&self.pages));
+    }
+
+    fn read_sections(&mut self, sections: &Sections<'_>) -> Result<(), RecordError> {
+        self.pages = sections.get("mailbox", PAGES_SECTION)?.unwrap_or_default();
+        Ok(())
+    }
 }
 
 impl Mailbox {
@@ -148,6 +165,7 @@ impl Mailbox {
             composed: 0,
             sent_ms: None,
             failure: None,
+            pages: Vec::new(),
         }
     }
 

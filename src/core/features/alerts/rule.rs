@@ -143,8 +143,12 @@ impl Rule {
 
     /// Whether a channel of this kind gets incidents from the rule, instead of digests of events.
     pub fn sends_incidents(&self, kind: ChannelKind) -> bool {
-        self.option(RuleOption::Incidents)
-            .unwrap_or(kind != ChannelKind::Webhook)
+        match kind {
+            // An alert about single events could never be resolved.
+            ChannelKind::Pagerduty => true,
+            ChannelKind::Webhook => self.option(RuleOption::Incidents).unwrap_or(false),
+            _ => self.option(RuleOption::Incidents).unwrap_or(true),
+        }
     }
 
     /// Whether the rule applies to the task with this id and these labels. The task must be in the rule's namespace.

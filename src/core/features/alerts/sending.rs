@@ -3,12 +3,11 @@
 //! Stored times may come from a clock that was far ahead. A deadline further in the future than the longest possible
 //! wait therefore counts as passed.
 
-use std::collections::VecDeque;
-
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::features::alerts::channel::{Channel, MessagePace, NotSent, PARTLY_SENT, UNCONFIRMED, UNKNOWN_REPLY};
+use crate::features::alerts::channel::{Channel, NotSent, PARTLY_SENT, UNCONFIRMED, UNKNOWN_REPLY};
 use crate::features::alerts::message::AlertMessage;
+use crate::features::alerts::paging::gets_pages;
 use crate::features::alerts::rows::{Mailbox, SendFailure};
 use xcron_types::alerts::ChannelKind;
 use xcron_types::instant::duration;
@@ -16,6 +15,9 @@ use xcron_types::limits::{
     ALERT_BLOCKING_MS_MAX, ALERT_GIVEN_UP_SHOWN_MS, ALERT_RETRY_AFTER_MS_MAX, ALERT_RETRY_MS_MAX, ALERT_RETRY_MS_MIN,
     CLOCK_STEP_MS_MAX,
 };
+
+/// The longest pause after an error that is not known to be permanent, unless the service asks for more.
+const TRANSIENT_RETRY_MS_MAX: u64 = 50_000;
 
 /// Whether to compose a message now: events are pending, no message is waiting, and the previous one was sent at least
 /// `digest_ms` ago.
@@ -77,12 +79,12 @@ fn is_retry_due(failure: &SendFailure, now_ms: u64) -> bool {
 pub fn failed(before: Option<&SendFailure>, channel: &Channel, error: NotSent, now_ms: u64) -> SendFailure {
     let attempts = before.map_or(0, |failure| failure.attempts);
 
-    // The backoff doubles with each attempt. Even a permanent error is retried, but only at the longest interval.
+    // The backoff doubles with each attempt. Even a permanent error is retried, but rarely.
     let backoff_ms = if error.is_permanent {
         ALERT_RETRY_MS_MAX
     } else {
         let factor = 2_u64.saturating_pow(attempts);
-        ALERT_RETRY_MS_MIN.saturating_mul(factor).min(ALERT_RETRY_MS_MAX)
+        ALERT_RETRY_MS_MIN.saturating_mul(factor).min(TRANSIENT_RETRY_MS_MAX)
     };
     // The channel's service may have asked for a longer wait.
     let retry_after_ms = error.retry_after_ms.map_or(0, |ms| ms.min(ALERT_RETRY_AFTER_MS_MAX));
@@ -150,7 +152,7 @@ pub fn after_failure(
     error: NotSent,
     now_ms: u64,
 ) -> (SendFailure, Option<MessageEnd>) {
-    let is_permanent = error.is_permanent;
+    let blocking_ms_max = blocking_ms_max(&error);
     let previous_failure = mailbox.failure.as_ref();
     let mut failure = failed(previous_failure, channel, error, now_ms);
     let unconfirmed = unconfirmed_attempts(mailbox, channel, &failure);
@@ -159,7 +161,7 @@ pub fn after_failure(
     let ending = if unconfirmed == UnconfirmedAttempts::EarlierAndLatest {
         // People may have seen the message twice, so it must not block newer ones. `repeat_due_ms` repeats a notice.
         Some(MessageEnd::GivenUp(failure.with_prefix(GIVEN_UP)))
-    } else if is_stuck(mailbox, &failure, is_permanent, now_ms) && !mailbox.pending.is_empty() {
+    } else if is_stuck(mailbox, &failure, blocking_ms_max, now_ms) && !mailbox.pending.is_empty() {
         // Later events are waiting behind the message, so merge ("fold") it into the next one.
         Some(MessageEnd::Folded(failure.with_prefix(FOLDED)))
     } else {
@@ -182,8 +184,7 @@ enum UnconfirmedAttempts {
 /// Finds out which attempts may have shown the mailbox's message to people, although no reply confirmed its arrival.
 /// `latest` is the failure of the attempt that has just ended.
 fn unconfirmed_attempts(mailbox: &Mailbox, channel: &Channel, latest: &SendFailure) -> UnconfirmedAttempts {
-    // Sending a webhook twice does no harm, because its receiver drops duplicates by id.
-    if channel.kind == ChannelKind::Webhook {
+    if channel.drops_repeats() {
         return UnconfirmedAttempts::Neither;
     }
 
@@ -201,13 +202,26 @@ fn unconfirmed_attempts(mailbox: &Mailbox, channel: &Channel, latest: &SendFailu
     }
 }
 
+/// How long a message that fails with this error may hold back later events.
+fn blocking_ms_max(error: &NotSent) -> u64 {
+    if error.is_permanent {
+        0
+    } else if error.is_refused {
+        ALERT_RETRY_MS_MAX
+    } else {
+        ALERT_BLOCKING_MS_MAX
+    }
+}
+
 /// Whether the mailbox's message is unlikely to get through soon: it had failed before the `latest` failure too, and
-/// either the error is permanent or the message is old.
-fn is_stuck(mailbox: &Mailbox, latest: &SendFailure, is_error_permanent: bool, now_ms: u64) -> bool {
+/// is at least `blocking_ms_max` old.
+fn is_stuck(mailbox: &Mailbox, latest: &SendFailure, blocking_ms_max: u64, now_ms: u64) -> bool {
     // The previous failure may belong to an earlier message, which has left the mailbox since.
     let previous = previous_failure_kind(mailbox, latest.settings);
     let has_message_failed_before = previous.is_some_and(FailureKind::leaves_message_in_mailbox);
-    has_message_failed_before && (is_error_permanent || has_old_message(mailbox, now_ms))
+    let message = mailbox.message.as_ref();
+    let is_old = message.is_some_and(|message| now_ms.saturating_sub(message.created_ms) >= blocking_ms_max);
+    has_message_failed_before && is_old
 }
 
 /// The kind of the mailbox's last failure. `None` if there is none, or if it happened under other channel `settings`
@@ -217,11 +231,6 @@ fn previous_failure_kind(mailbox: &Mailbox, settings: u64) -> Option<FailureKind
         Some(previous) if previous.settings == settings => Some(previous.kind_from_cause()),
         _ => None,
     }
-}
-
-fn has_old_message(mailbox: &Mailbox, now_ms: u64) -> bool {
-    let message = mailbox.message.as_ref();
-    message.is_some_and(|message| now_ms.saturating_sub(message.created_ms) >= ALERT_BLOCKING_MS_MAX)
 }
 
 /// The state in which a [`SendFailure`] has left its message.
@@ -333,6 +342,9 @@ pub fn message_to_send(mailbox: &Mailbox, channel: &Channel, now_ms: u64) -> Opt
         let text = &mut message.events.samples[0].excerpt;
         *text = text.replacen('\n', &format!(" (as of {} ago)\n", duration(age_minutes * 60_000)), 1);
     }
+    if gets_pages(channel.kind) {
+        message.attach_pages(&mailbox.pages);
+    }
     Some(message)
 }
 
@@ -344,23 +356,6 @@ pub(super) fn has_passed(end_ms: u64, longest_ms: u64, now_ms: u64) -> bool {
 
 pub(super) fn settings_hash(channel: &Channel) -> u64 {
     xxh3_64(&postcard::to_stdvec(channel).expect("plain structs encode into memory"))
-}
-
-/// Keeps the requests to one channel within its service's rate. Times are milliseconds of a monotonic clock.
-#[derive(Debug, Default)]
-pub struct Pacer(VecDeque<u64>);
-
-impl Pacer {
-    pub fn allows(&mut self, pace: MessagePace, now_ms: u64) -> bool {
-        self.0.retain(|ended_ms| now_ms < ended_ms + pace.per_ms);
-        self.0.len() < pace.messages as usize && self.0.back().is_none_or(|last_ms| now_ms >= last_ms + pace.gap_ms)
-    }
-
-    /// Records a request against the rate limit. Call it when the request ends, because the service has certainly
-    /// counted it by then.
-    pub fn count(&mut self, now_ms: u64) {
-        self.0.push_back(now_ms);
-    }
 }
 
 #[cfg(test)]
@@ -453,22 +448,7 @@ mod tests {
         };
         let waits: Vec<u64> = (0..100).map(&mut fail).collect();
         assert_eq!(waits[..3], [1_000, 2_000, 4_000]);
-        assert_eq!(waits[99], ALERT_RETRY_MS_MAX);
-    }
-
-    #[test]
-    fn a_pacer_keeps_the_rate_and_the_gap() {
-        let pace = MessagePace {
-            messages: 3,
-            per_ms: 100,
-            gap_ms: 10,
-        };
-        let mut pacer = Pacer::default();
-        let mut sends = |now_ms: &u64| pacer.allows(pace, *now_ms).then(|| pacer.count(*now_ms)).is_some();
-        assert_eq!(
-            (0..150).filter(&mut sends).collect::<Vec<_>>(),
-            [0, 10, 20, 100, 110, 120]
-        );
+        assert!(waits[99] == TRANSIENT_RETRY_MS_MAX && waits[99] < 60_000);
     }
 
     /// How the message ends after each of these failures.
@@ -509,8 +489,13 @@ mod tests {
 
     #[test]
     fn a_rejected_or_old_message_makes_way_for_later_events() {
+        let refused = NotSent {
+            is_refused: true,
+            ..NotSent::transient("413")
+        };
         for (error, now_ms) in [
             (NotSent::permanent("spam"), 1),
+            (refused, ALERT_RETRY_MS_MAX),
             (NotSent::transient("500"), ALERT_BLOCKING_MS_MAX),
         ] {
             assert!(matches!(

@@ -8,10 +8,11 @@ use serde::{Deserialize, Serialize};
 use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
 use crate::features::alerts::incidents::IncidentUpdate;
 use crate::features::alerts::message::EventDigest;
+use crate::features::alerts::paging::Page;
 use crate::features::alerts::rows::{BatchNumber, MailboxId};
 use crate::features::alerts::rules::home_of;
 use crate::task::RuleId;
-use xcron_types::id::TaskKey;
+use xcron_types::id::{FireId, TaskKey};
 
 /// Events grouped by the set of rules that report them. The set with the most recently added event comes last.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -96,4 +97,16 @@ pub enum SharedOp {
     },
     /// Like `UpdateIncidents`, and records that the tokens of the rule's namespace may read the notice.
     UpdateTeamIncidents(Box<IncidentUpdate>),
+    /// Like `UpdateIncidents` or `UpdateTeamIncidents`, but also replaces the mailbox's pages.
+    UpdateIncidentsAndPages {
+        update: Box<IncidentUpdate>,
+        is_for_team: bool,
+        pages: Vec<Page>,
+    },
+    /// Records that a pager has accepted the page with this key, and that the message has further pages.
+    PageSent {
+        mailbox: MailboxId,
+        message: FireId,
+        key: u64,
+    },
 }

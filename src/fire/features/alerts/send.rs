@@ -1,5 +1,6 @@
 //! Composes and sends alert messages. Each namespace has one Raft group, its home, whose leader does this for all of
-//! the namespace's rules. Each channel sends one message at a time, independently of other channels.
+//! the namespace's rules. Each channel sends one message at a time, and waits only for the channels that have the
+//! same destination (`core/features/alerts/pacing.rs`).
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -9,15 +10,15 @@ use futures_util::future::join_all;
 use tokio::task::{AbortHandle, JoinSet};
 
 use crate::features::alerts::leader::{ALL_ROWS, Leader, TICK};
-use xcron_cluster::router::alerts::alert_rows;
+use xcron_cluster::router::alerts::{AlertCalls, alert_rows};
 use xcron_core::auxiliary::AuxKey;
 use xcron_core::directory::Directory;
-use xcron_core::features::alerts::channel::{Channel, NotSent};
+use xcron_core::features::alerts::channel::{Channel, ChannelKind, NotSent};
 use xcron_core::features::alerts::message::AlertMessage;
 use xcron_core::features::alerts::rows::{Mailbox, SendFailure};
 use xcron_core::features::alerts::rules::{GroupRule, RuleSet};
 use xcron_core::features::alerts::sending::{
-    MessageEnd, Pacer, after_failure as assess_failure, failed as failure_record, is_digest_due, is_failure_outdated,
+    MessageEnd, after_failure as assess_failure, failed as failure_record, is_digest_due, is_failure_outdated,
     message_to_send, next_to_send,
 };
 use xcron_core::features::alerts::shared::{EventInbox, SharedOp};
@@ -35,7 +36,6 @@ const GATHERING_MAX: Duration = Duration::from_secs(30);
 /// Sending state of one alert channel that has a mailbox (one rule's unsent events for the channel) in this Raft group.
 #[derive(Default)]
 struct ChannelState {
-    pacer: Pacer,
     sending: Option<AbortHandle>,
     /// While set, the channel is counted in the gauge of failing channels.
     failing: Option<Held>,
@@ -157,13 +157,10 @@ impl Sender<'_> {
         Ok(mailboxes.any(|mailbox| mailbox.waiting() > 0 || mailbox.failure.is_some()))
     }
 
-    /// Frees each channel whose send has finished, and counts that send towards the channel's rate limit.
+    /// Frees each channel whose send has finished.
     fn collect_finished_sends(&mut self) {
         for channel_state in self.channel_states.values_mut() {
-            let finished_send = channel_state.sending.take_if(|send| send.is_finished());
-            if finished_send.is_some() {
-                channel_state.pacer.count(self.leader.shared.parts.clock.monotonic_ms());
-            }
+            channel_state.sending.take_if(|send| send.is_finished());
         }
     }
 
@@ -194,8 +191,7 @@ impl Sender<'_> {
 
         // Do not send while the channel is suspended, as when an operator has put callbacks on hold. Also wait until
         // the result can be recorded, or the message would be sent again and again.
-        let is_within_rate = channel_state.pacer.allows(channel.pace(), parts.clock.monotonic_ms());
-        if is_within_rate && !is_channel_suspended(cluster_settings, mailboxes) && can_record_send_result(leader) {
+        if !is_channel_suspended(cluster_settings, mailboxes) && can_record_send_result(leader) {
             let sending = send(leader.clone(), key.to_owned(), channel.clone(), mailbox.clone());
             channel_state.sending = Some(self.sends.spawn(sending));
         }
@@ -374,10 +370,19 @@ fn op_to_clear_outdated_failure(cluster_settings: &Directory, mailbox: &Mailbox,
 
 /// Makes one attempt to send the next message of the mailbox (one rule's outgoing queue for one channel), and writes
 /// the result to the Raft log.
+///
+/// If the destination has no free slot, this only waits. The next call then has the newest message and settings.
 async fn send(leader: Leader, channel_key: String, channel: Channel, mailbox: Mailbox) {
     let parts = &leader.shared.parts;
     // A panic here is reported as a fault of the node, which would otherwise look healthy and send nothing.
     let _guard = parts.failure.on_panic("sending an alert");
+
+    let slot_request = parts.messenger.slot_request(&channel_key, &channel);
+    let wait = parts.router.ask_for_slot(slot_request).await;
+    if !wait.is_zero() {
+        return tokio::time::sleep(wait).await;
+    }
+
     // The caller only picks mailboxes that have a message.
     let Some(message) = &message_to_send(&mailbox, &channel, parts.trusted_clock.best_ms()) else {
         return;
@@ -421,11 +426,22 @@ impl SendAttempt<'_> {
         }
     }
 
-    /// Returns the operation that marks the message as sent. Logs if this ends a failure of the channel.
+    /// Returns the operation that marks the message or its page as sent. Logs if this ends a failure of the channel.
     fn op_for_delivery(&self) -> AlertOp {
         if self.mailbox.failure.is_some() {
             let rule = self.message.rule.as_str();
             tracing::info!(channel = self.channel_key, rule, "an alert channel works again");
+        }
+
+        if self.channel.kind == ChannelKind::Pagerduty
+            && self.message.notice().is_some()
+            && let Some(key) = self.mailbox.next_page_unless_last()
+        {
+            return AlertOp::Shared(SharedOp::PageSent {
+                mailbox: self.mailbox.id.clone(),
+                message: self.message.id,
+                key,
+            });
         }
         AlertOp::Sent {
             mailbox: self.mailbox.id.clone(),

@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use xcron_cluster::admin::Cluster;
 use xcron_core::features::alerts::channel::{Channel, NotSent, Sent};
 use xcron_core::features::alerts::message::AlertMessage;
+use xcron_core::features::alerts::pacing::SlotRequest;
 use xcron_outbound::channels::{Messenger, Receipt};
 
 pub(super) struct ClusterMessenger {
@@ -25,6 +26,10 @@ impl Messenger for ClusterMessenger {
     fn send(&self, key: &str, channel: &Channel, message: &AlertMessage) -> BoxFuture<'static, Sent> {
         let sending = self.send_with_receipt(key, channel, message);
         Box::pin(async move { sending.await.map(|receipt| receipt.reply) })
+    }
+
+    fn slot_request(&self, key: &str, channel: &Channel) -> SlotRequest {
+        self.own.slot_request(key, channel)
     }
 
     /// Sends the message from this node and, if that fails, through a peer. If both fail, returns this node's error.

@@ -6,6 +6,7 @@ use crate::apply::{Batch, View};
 use crate::auxiliary::AuxKey;
 use crate::features::alerts::incidents::{IncidentLog, IncidentUpdate};
 use crate::features::alerts::message::{AlertMessage, Readers};
+use crate::features::alerts::paging::Page;
 use crate::features::alerts::rows::{Mailbox, MailboxId, allocate_message_id};
 use crate::features::alerts::rules::GroupRule;
 
@@ -71,6 +72,26 @@ impl<V: View> Batch<'_, V> {
         // Store even an empty mailbox. A log is only removed together with its mailbox, so it would leak without one.
         self.put_row(mailbox_key, &mailbox)?;
         self.put_row(log_key, &log)?;
+        Ok(true)
+    }
+
+    /// Like [`Self::update_incidents`], but also replaces the mailbox's pages.
+    pub(super) fn update_incidents_and_pages(
+        &mut self,
+        update: &IncidentUpdate,
+        is_for_team: bool,
+        pages: &[Page],
+    ) -> Result<bool, V::Error> {
+        let readers = if is_for_team { Readers::Team } else { Readers::Operators };
+        if !self.update_incidents(update, readers)? {
+            return Ok(false);
+        }
+
+        let row = update.mailbox.row();
+        if let Some(mut mailbox) = self.row::<Mailbox>(&row)? {
+            mailbox.pages = pages.to_vec();
+            self.put_row(row, &mailbox)?;
+        }
         Ok(true)
     }
 }

@@ -159,8 +159,22 @@ impl<V: View> Batch<'_, V> {
             self.add_to_history(id, &mailbox, Some(at_ms))?;
             mailbox.message = None;
             mailbox.sent_ms = Some(at_ms);
+            mailbox.mark_pages_sent(None);
         }
 
+        self.put_row(id.row(), &mailbox)?;
+        Ok(true)
+    }
+
+    /// Records that a pager has accepted one page of a message that has more. Returns false if the mailbox no longer
+    /// has this message.
+    pub(super) fn record_sent_page(&mut self, id: &MailboxId, message_id: FireId, key: u64) -> Result<bool, V::Error> {
+        let Some(mut mailbox) = self.mailbox_if_current_message_is(id, Some(message_id))? else {
+            return Ok(false);
+        };
+
+        mailbox.failure = None;
+        mailbox.mark_pages_sent(Some(key));
         self.put_row(id.row(), &mailbox)?;
         Ok(true)
     }

@@ -84,6 +84,12 @@ impl<V: View> Batch<'_, V> {
             SharedOp::TakeEvents(mailbox) => self.move_events_to_incident_log(mailbox),
             SharedOp::UpdateIncidents(update) => self.update_incidents(update, Readers::Operators),
             SharedOp::UpdateTeamIncidents(update) => self.update_incidents(update, Readers::Team),
+            SharedOp::UpdateIncidentsAndPages {
+                update,
+                is_for_team,
+                pages,
+            } => self.update_incidents_and_pages(update, *is_for_team, pages),
+            SharedOp::PageSent { mailbox, message, key } => self.record_sent_page(mailbox, *message, *key),
 
             // A schedule is coarse if it is due less often than its period, such as weekly for daily periods. The usual
             // check for a lack of successes waits until the next run is due, which is too late for such a task.

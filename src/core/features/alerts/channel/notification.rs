@@ -3,11 +3,14 @@
 use std::collections::BTreeMap;
 
 use crate::features::alerts::channel::ChannelKind;
+use crate::features::alerts::channel::escape::sanitized;
 use crate::features::alerts::channel::text::{link, render};
 use crate::features::alerts::message::{AlertEvent, AlertMessage};
-use xcron_types::alerts::{AlertNotification, NotifiedCount, NotifiedEvent};
+use xcron_types::alerts::{AlertNotification, NotifiedCount, NotifiedEvent, NotifiedIncident};
 use xcron_types::json::Timestamp;
 use xcron_types::text::escaped_except;
+
+const SUMMARY_BYTES_MAX: usize = 1_000;
 
 /// Builds the JSON body of an alert for a webhook channel. `dashboard` is the origin for links; without it, events have
 /// no link.
@@ -24,6 +27,11 @@ pub fn notification(message: &AlertMessage, dashboard: Option<&str>) -> AlertNot
         .samples()
         .iter()
         .map(|event| notified_event(event, &message.namespace, dashboard));
+    let incidents = message.pages().into_iter().map(|page| NotifiedIncident {
+        key: page.shown_key(),
+        state: page.state.name().to_owned(),
+        summary: sanitized(&page.summary, SUMMARY_BYTES_MAX, ChannelKind::Webhook),
+    });
 
     let mut totals = BTreeMap::new();
     for (kind, total) in &message.events.totals {
@@ -44,6 +52,7 @@ pub fn notification(message: &AlertMessage, dashboard: Option<&str>) -> AlertNot
         totals,
         counts: counts.collect(),
         events: sample_events.collect(),
+        incidents: incidents.collect(),
     }
 }
 

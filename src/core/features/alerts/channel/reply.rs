@@ -1,5 +1,10 @@
 //! Interprets a service's reply to an alert message, and redacts it for display. Chat bots report errors in the body of
 //! an HTTP 200, so the status alone is not enough.
+//!
+//! An error is permanent only if its service documents it as one that somebody must fix. Any other may come from a
+//! proxy, or from a passing fault.
+
+use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
@@ -14,6 +19,22 @@ use xcron_types::text::escaped;
 const MINUTE_MS: u64 = 60_000;
 /// A path segment or query value of at least this length may be an access key, and is redacted from replies.
 const KEY_BYTES_MIN: usize = 8;
+/// The errors of Slack's incoming webhooks that are about the webhook, its channel or the message.
+const SLACK_PERMANENT_ERRORS: [&str; 13] = [
+    "action_prohibited",
+    "channel_is_archived",
+    "channel_not_found",
+    "invalid_payload",
+    "invalid_token",
+    "no_active_hooks",
+    "no_service",
+    "no_service_id",
+    "no_team",
+    "no_text",
+    "posting_to_general_channel_denied",
+    "team_disabled",
+    "user_not_found",
+];
 
 /// The response of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,7 +78,7 @@ impl Channel {
             ..NotSent::transient(&summary)
         };
 
-        match (status, classify_reply(self.kind, body.trim())) {
+        match (status, classify_reply(self.kind, status, body.trim())) {
             (200..=299, ReplyKind::Accepted) => Ok(summary),
             // The service is busy, and may say how long to wait. Chat services put this in the body, even with status
             // 200.
@@ -68,10 +89,14 @@ impl Channel {
                 "{UNKNOWN_REPLY} {}: {summary}",
                 self.kind
             ))),
-            (300..=399, _) => Err(NotSent::permanent(format!("HTTP {status}: redirects are not followed"))),
-            // Other temporary errors: one in the body, 408 Request Timeout, 425 Too Early, 429 Too Many Requests, 5xx.
-            (200..=299, ReplyKind::RetryableError) | (408 | 425 | 429 | 500.., _) => Err(retry_later(None)),
-            _ => Err(NotSent::permanent(summary)),
+            (300..=399, _) => Err(NotSent::transient(format!("HTTP {status}: redirects are not followed"))),
+            // 408 Request Timeout, 425 Too Early, 429 Too Many Requests, 5xx.
+            (408 | 425 | 429 | 500.., _) => Err(retry_later(None)),
+            (_, ReplyKind::PermanentError) => Err(NotSent::permanent(summary)),
+            _ => Err(NotSent {
+                is_refused: true,
+                ..retry_later(None)
+            }),
         }
     }
 
@@ -127,12 +152,25 @@ impl Channel {
 }
 
 /// Reads the result from a reply's body, in the format of the channel's service.
-fn classify_reply(kind: ChannelKind, body: &str) -> ReplyKind {
+fn classify_reply(kind: ChannelKind, status: u16, body: &str) -> ReplyKind {
     let json: Value = serde_json::from_str(body).unwrap_or_default();
     match kind {
         // The body of these has no fixed format, so only the status counts.
         ChannelKind::Webhook | ChannelKind::Email => ReplyKind::Accepted,
         ChannelKind::Slack => classify_slack_reply(body, &json),
+        ChannelKind::Pagerduty => match status {
+            202 => ReplyKind::Accepted,
+            400 => ReplyKind::PermanentError,
+            _ => ReplyKind::Unrecognized,
+        },
+        ChannelKind::Teams => match body {
+            // A workflow replies with nothing, and a connector with `1`. A connector reports errors with status 200.
+            "" | "1" => ReplyKind::Accepted,
+            _ if body.contains("HTTP error 429") => ReplyKind::RetryLater(None),
+            _ if body.contains("HTTP error") => ReplyKind::RetryableError,
+            _ => ReplyKind::Unrecognized,
+        },
+        ChannelKind::Discord => classify_discord_reply(status, &json),
         ChannelKind::Dingtalk | ChannelKind::Wecom => classify_result_code(kind, json["errcode"].as_i64(), &json),
         ChannelKind::Feishu => {
             let code = json["code"].as_i64().or(json["StatusCode"].as_i64());
@@ -146,11 +184,31 @@ fn classify_slack_reply(body: &str, json: &Value) -> ReplyKind {
     // Slack replies with `ok`. Compatible servers reply with nothing, or with JSON.
     if body.is_empty() || body == "ok" || json["ok"] == true || json["success"] == true {
         ReplyKind::Accepted
+    } else if SLACK_PERMANENT_ERRORS.contains(&body) {
+        ReplyKind::PermanentError
     } else if json["ok"] == false || json["success"] == false {
         // These servers have no common error codes, so assume that the error is temporary.
         ReplyKind::RetryableError
     } else {
         ReplyKind::Unrecognized
+    }
+}
+
+/// Discord replies with the message that it has saved, or with an error that has a numeric `code`.
+fn classify_discord_reply(status: u16, json: &Value) -> ReplyKind {
+    const UNKNOWN_WEBHOOK: i64 = 10_015;
+    const INVALID_TOKEN: i64 = 50_027;
+    const INVALID_BODY: i64 = 50_035;
+    const FORUM_NEEDS_THREAD: i64 = 220_001;
+
+    if let Some(seconds) = json["retry_after"].as_f64() {
+        let wait = Duration::try_from_secs_f64(seconds).ok();
+        return ReplyKind::RetryLater(wait.and_then(|wait| wait.as_millis().try_into().ok()));
+    }
+    match json["code"].as_i64() {
+        Some(UNKNOWN_WEBHOOK | INVALID_TOKEN | INVALID_BODY | FORUM_NEEDS_THREAD) => ReplyKind::PermanentError,
+        None if status == 204 || json["id"].is_string() => ReplyKind::Accepted,
+        _ => ReplyKind::Unrecognized,
     }
 }
 
@@ -171,12 +229,16 @@ fn classify_result_code(kind: ChannelKind, code: Option<i64>, json: &Value) -> R
     match (kind, code) {
         (_, SUCCESS) => ReplyKind::Accepted,
         (_, SYSTEM_BUSY) => ReplyKind::RetryLater(None),
-        // The remaining codes mean that the service's rate limit is exceeded. DingTalk then blocks a bot for ten
+        // These codes mean that the service's rate limit is exceeded. DingTalk then blocks a bot for ten
         // minutes.
         (ChannelKind::Dingtalk, 130_101 | 410_100 | 660_026) => ReplyKind::RetryLater(Some(10 * MINUTE_MS)),
         (ChannelKind::Wecom, 45_009 | 45_033) | (ChannelKind::Feishu, 11_232) => ReplyKind::RetryLater(Some(MINUTE_MS)),
         // Feishu also uses this code for malformed requests, so check the message text too.
         (ChannelKind::Feishu, 9_499) if says_too_many() => ReplyKind::RetryLater(Some(MINUTE_MS)),
-        _ => ReplyKind::PermanentError,
+        // The robot does not exist or is disabled, a security setting refuses the message, or the message is invalid.
+        (ChannelKind::Dingtalk, 310_000 | 400_101 | 400_102 | 460_101)
+        | (ChannelKind::Wecom, 40_058 | 93_000)
+        | (ChannelKind::Feishu, 9_499 | 19_001 | 19_021 | 19_022 | 19_024) => ReplyKind::PermanentError,
+        _ => ReplyKind::RetryableError,
     }
 }

@@ -1,26 +1,20 @@
 //! Renders an alert message as plain text that fits a service's size limit.
 //!
-//! Messages use no markup, but services interpret even plain text: Slack, Feishu and `WeCom` read mentions in angle
-//! brackets, and all of them turn URLs into links and fetch previews. Users' text is therefore escaped by
-//! [`MessageWriter::sanitized`], and only the dashboard link is clickable.
+//! Messages use no markup. Users' text is escaped (`escape.rs`), so only the dashboard link is clickable.
 
 use std::fmt::Write;
 
 use url::form_urlencoded::byte_serialize;
 
 use crate::features::alerts::channel::ChannelKind;
-use crate::features::alerts::channel::notice::{
-    FURTHER_TASKS_PREFIX, NEW_TASKS_PREFIX, Paragraph, QUOTE_PREFIX, fit, split_command,
-};
+use crate::features::alerts::channel::escape::{ELLIPSIS, sanitized, sanitized_line};
+use crate::features::alerts::channel::notice::{FURTHER_TASKS_PREFIX, NEW_TASKS_PREFIX, Paragraph, QUOTE_PREFIX, fit};
 use crate::features::alerts::message::{AlertEvent, AlertMessage, EventCount, EventKind, EventRun};
 use crate::features::overdue::item::{RETRY_MANY, command};
 use crate::reason::Reason;
 use xcron_schedule::local_time;
 use xcron_types::instant::duration;
-use xcron_types::text::escaped;
 
-/// Marks the place where text was truncated.
-const ELLIPSIS: &str = "…";
 /// Maximum size of an escaped excerpt. `SHORT_EXCERPT_BYTES` applies instead if the message would be too long.
 const EXCERPT_BYTES: usize = 1_200;
 const SHORT_EXCERPT_BYTES: usize = 200;
@@ -49,7 +43,11 @@ pub fn text_bytes_max(kind: ChannelKind) -> usize {
         ChannelKind::Wecom => 2_048,
         // DingTalk and Feishu limit the request to 20,000 bytes, and JSON escaping may double the text's size.
         ChannelKind::Dingtalk | ChannelKind::Feishu => 9_000,
-        ChannelKind::Webhook | ChannelKind::Email => 32 << 10,
+        // Discord takes 2,000 characters, which include the fences of a code block.
+        ChannelKind::Discord => 1_980,
+        // Teams takes about 28 KB, of which the card's structure needs the larger part.
+        ChannelKind::Teams => 4_000,
+        ChannelKind::Webhook | ChannelKind::Email | ChannelKind::Pagerduty => 32 << 10,
     }
 }
 
@@ -84,7 +82,7 @@ fn run_path(event: &AlertEvent) -> String {
     }
 }
 
-fn url_encoded(text: &str) -> String {
+pub(super) fn url_encoded(text: &str) -> String {
     byte_serialize(text.as_bytes()).collect()
 }
 
@@ -279,17 +277,8 @@ impl MessageWriter<'_> {
         paragraph
     }
 
-    /// Like [`Self::sanitized`], but a command at the end of the line stays whole, and works when it is pasted.
     fn sanitized_line(&self, line: &str, bytes_max: usize) -> String {
-        let Some((words, command)) = split_command(line) else {
-            return self.sanitized(line, bytes_max);
-        };
-
-        let mut output = self.sanitized(words, bytes_max);
-        for c in escaped(command).chars() {
-            push_escaped_for_shell(&mut output, c, self.kind);
-        }
-        output
+        sanitized_line(line, bytes_max, self.kind)
     }
 
     /// Ends a notice about incidents with a dashboard link and the rule's name.
@@ -461,28 +450,8 @@ impl MessageWriter<'_> {
         self.sanitized(origin.split_once("://").map_or(origin, |(_, rest)| rest), NAME_BYTES)
     }
 
-    /// Escapes user-supplied text so that it cannot create mentions or links, as one line of at most `bytes_max` bytes.
     fn sanitized(&self, text: &str, bytes_max: usize) -> String {
-        let without_tabs = text.replace('\t', " ");
-        // Line breaks and other control characters become visible escape sequences.
-        let single_line = escaped(&without_tabs);
-
-        let mut output = String::new();
-        // Where to cut `output` if it gets too long: after the last character that leaves room for the ellipsis.
-        let mut cut_at = 0;
-
-        for c in single_line.chars() {
-            push_escaped(&mut output, c, self.kind);
-
-            if output.len() > bytes_max {
-                output.truncate(cut_at);
-                return output + ELLIPSIS;
-            }
-            if output.len() + ELLIPSIS.len() <= bytes_max {
-                cut_at = output.len();
-            }
-        }
-        output
+        sanitized(text, bytes_max, self.kind)
     }
 
     /// Starts a new line with `text`.
@@ -494,47 +463,6 @@ impl MessageWriter<'_> {
     fn append(&mut self, text: std::fmt::Arguments<'_>) {
         self.text.write_fmt(text).expect("a string takes every text");
     }
-}
-
-/// Appends `c` to `output`, escaped if a channel of this `kind` could read it as part of a mention or a link.
-fn push_escaped(output: &mut String, c: char, kind: ChannelKind) {
-    match c {
-        // A mail in plain text has neither mentions nor previews.
-        _ if kind == ChannelKind::Email => output.push(c),
-        // Look-alike characters keep the text readable, but form no mention.
-        '<' => output.push('‹'),
-        '>' => output.push('›'),
-        '@' => output.push('＠'),
-        '&' if kind == ChannelKind::Slack => output.push_str("&amp;"),
-        // Break up URLs (`://`), bare host names (`www.`) and Markdown links (`](`).
-        '/' if ends_with_ignore_case(output, ":/") => output.push_str(" /"),
-        '.' if ends_with_ignore_case(output, "www") => output.push_str("[.]"),
-        '(' if ends_with_ignore_case(output, "]") => output.push_str(" ("),
-        _ => output.push(c),
-    }
-}
-
-/// Like [`push_escaped`], but a shell reads the original character again. A command has users' text in single quotes,
-/// unless that text is plain.
-fn push_escaped_for_shell(output: &mut String, c: char, kind: ChannelKind) {
-    match c {
-        _ if kind == ChannelKind::Email => {}
-        '<' | '>' | '@' => {
-            write!(output, r#"'"$(printf '\{:03o}')"'"#, u32::from(c)).expect("a string takes every text");
-            return;
-        }
-        // A shell drops a pair of single quotes, both inside and outside of quoted text.
-        '/' if ends_with_ignore_case(output, ":") => output.push_str("''"),
-        '.' if ends_with_ignore_case(output, "www") => output.push_str("''"),
-        '(' if ends_with_ignore_case(output, "]") => output.push_str("''"),
-        _ => {}
-    }
-    push_escaped(output, c, kind);
-}
-
-fn ends_with_ignore_case(text: &str, suffix: &str) -> bool {
-    let end = text.len().checked_sub(suffix.len()).and_then(|at| text.get(at..));
-    end.is_some_and(|end| end.eq_ignore_ascii_case(suffix))
 }
 
 /// Says in one line what has happened to `task`, which is the name to show for the event's task.

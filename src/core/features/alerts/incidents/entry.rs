@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use crate::features::alerts::channel::{FURTHER_TASKS_PREFIX, LIST_IS_CUT, NEW_TASKS_PREFIX};
 use crate::features::alerts::incidents::observation::one_line;
 use crate::features::alerts::incidents::part::EntryPart;
@@ -139,6 +141,17 @@ impl NoticeEntry {
         (self.state.has_ended(), !self.is_news(), self.parts[0].rank())
     }
 
+    pub(super) fn began_ms(&self) -> Option<u64> {
+        self.parts.iter().map(|part| part.trouble.began_ms).min()
+    }
+
+    /// Hashes of the incident's subject, and then of the subjects of its parts.
+    pub(super) fn subject_hashes(&self) -> Vec<u64> {
+        let of_parts = self.parts.iter().map(|part| &part.trouble.subject);
+        let hash = |subject: &Subject| xxh3_64(&postcard::to_stdvec(subject).expect("plain enums encode into memory"));
+        std::iter::once(&self.subject).chain(of_parts).map(hash).collect()
+    }
+
     fn tasks(&self) -> impl Iterator<Item = &EntryPart> {
         self.parts.iter().filter(|part| part.is_task())
     }
@@ -203,8 +216,7 @@ impl NoticeEntry {
 
     /// The words before the headline, such as `Stuck for 2h`.
     fn status(&self, now_ms: u64) -> String {
-        let began_ms = self.parts.iter().map(|part| part.trouble.began_ms).min();
-        let age_minutes = now_ms.saturating_sub(began_ms.unwrap_or(now_ms)) / MINUTE_MS;
+        let age_minutes = now_ms.saturating_sub(self.began_ms().unwrap_or(now_ms)) / MINUTE_MS;
         let age = duration(age_minutes.max(1) * MINUTE_MS);
 
         let is_unstable = self.parts.iter().any(|part| part.trouble.is_unstable());

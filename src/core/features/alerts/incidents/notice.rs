@@ -10,6 +10,7 @@ use crate::features::alerts::incidents::entry::{EntryState, NameBudget, NoticeEn
 use crate::features::alerts::incidents::observation::Observations;
 use crate::features::alerts::incidents::totals::totals;
 use crate::features::alerts::message::EventKind;
+use crate::features::alerts::paging::ListedIncident;
 use crate::features::overdue::item::command;
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::text::{counted, thousands};
@@ -19,6 +20,8 @@ const DETAILED_MAX: usize = 8;
 /// Maximum numbers of task ids in the lists of a whole notice.
 const NEW_TASKS_MAX: usize = 200;
 const FURTHER_TASKS_MAX: usize = 64;
+/// Maximum number of task ids in each list of a page.
+const PAGE_TASKS_MAX: usize = 20;
 /// Maximum number of commands in the summary, which is never shortened.
 const BULK_COMMANDS_MAX: usize = 4;
 
@@ -79,6 +82,28 @@ impl Notice {
 
         paragraphs.push(self.summary());
         paragraphs.join("\n\n")
+    }
+
+    /// The incidents that are not over, each with a paragraph that stands alone.
+    pub(super) fn listed_incidents(&self) -> Vec<ListedIncident> {
+        let mut incidents = Vec::new();
+        for entry in self.entries.iter().filter(|entry| !entry.state.has_ended()) {
+            let mut budget = NameBudget {
+                new_tasks: PAGE_TASKS_MAX,
+                further_tasks: PAGE_TASKS_MAX,
+            };
+            let mut details = entry.heading(&self.namespace, &mut budget, self.now_ms);
+            details.extend(entry.details(&self.namespace));
+
+            incidents.push(ListedIncident {
+                subjects: entry.subject_hashes(),
+                happened_ms: if entry.is_open() { None } else { entry.began_ms() },
+                is_news: entry.is_news(),
+                summary: entry.title(&self.namespace),
+                details,
+            });
+        }
+        incidents
     }
 
     /// The notice's title, such as `backup failed at db:9000 (timeout); and 2 more`.

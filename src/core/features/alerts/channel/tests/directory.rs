@@ -146,5 +146,18 @@ fn the_bytes_of_channels_and_rules_are_frozen() {
     assert_eq!(decode_directory(&stored), Ok(after(&edits[..2])));
     assert_eq!(encode_directory(&after(&edits)), [1, 4, 0]);
     let kinds = ChannelKind::ALL.map(|(name, _)| name);
-    assert_eq!(kinds, ["slack", "dingtalk", "feishu", "wecom", "webhook", "email"]);
+    assert_eq!(
+        kinds,
+        [
+            "slack",
+            "dingtalk",
+            "feishu",
+            "wecom",
+            "webhook",
+            "email",
+            "pagerduty",
+            "teams",
+            "discord"
+        ]
+    );
 }

@@ -75,12 +75,17 @@ fn a_bad_channel_is_refused_with_its_cause_and_without_its_secrets() {
     let mail = |fields: &str| format!("{MAIL},{fields}");
     let to = |to: &str| format!(r#""kind":"email","url":"smtp://m","from":"x@m","to":[{to}]"#);
     for (fields, cause) in [
-        (r#""kind":"teams","url":"http://h/hush""#.to_owned(), "kind"),
+        (r#""kind":"irc","url":"http://h/hush""#.to_owned(), "kind"),
+        (r#""kind":"pagerduty","url":"http://h/""#.to_owned(), "integration key"),
+        (
+            r#""kind":"pagerduty","url":"http://h/","secret":"hush""#.to_owned(),
+            "32 characters",
+        ),
         (r#""kind":"slack","url":"ftp://h/hush""#.to_owned(), "http://"),
         (r#""kind":"slack","url":"http://u:hush@h/""#.to_owned(), "user name"),
         (
             r#""kind":"wecom","url":"http://h/","secret":"hush""#.to_owned(),
-            "only for dingtalk and feishu",
+            "only for dingtalk, feishu and pagerduty",
         ),
         (
             r#""kind":"feishu","url":"http://h/","secret":"\u0001hush""#.to_owned(),
@@ -161,4 +166,14 @@ fn a_bad_rule_is_refused_with_its_cause() {
         let message = read_rule(&format!("{{{fields}}}")).expect_err(fields).message;
         assert!(message.contains(cause), "{fields}: {message}");
     }
+}
+
+#[test]
+fn a_new_pager_without_a_url_gets_the_usual_one_and_a_stored_one_keeps_its_own() {
+    let pager = |url: &str| json!({"kind": "pagerduty", "url": url, "secret": "k".repeat(32)}).to_string();
+    let target = |old| read_channel(&pager("***"), old).expect("valid").target;
+    let regional = read_channel(&pager("https://eu.example/v2/enqueue"), None).expect("valid");
+
+    assert_eq!(target(None), "https://events.pagerduty.com");
+    assert_eq!(target(Some(&regional)), "https://eu.example");
 }

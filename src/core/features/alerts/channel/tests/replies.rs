@@ -1,7 +1,7 @@
 //! What the replies of services mean.
 
 use super::*;
-use ChannelKind::{Dingtalk, Feishu, Slack, Webhook, Wecom};
+use ChannelKind::{Dingtalk, Discord, Feishu, Pagerduty, Slack, Teams, Webhook, Wecom};
 
 fn judge(kind: ChannelKind, status: u16, body: &str) -> Sent {
     let reply = ServiceReply {
@@ -9,7 +9,8 @@ fn judge(kind: ChannelKind, status: u16, body: &str) -> Sent {
         retry_after_ms: (status == 429).then_some(3_000),
         body: body.into(),
     };
-    channel(kind, "http://h/hook/hush-in-path?key=hush%2Bquery").judge(&reply)
+    let channel = channel(Slack, "http://h/hook/hush-in-path?key=hush%2Bquery");
+    Channel { kind, ..channel }.judge(&reply)
 }
 
 #[test]
@@ -21,6 +22,9 @@ fn each_service_has_its_own_word_for_success() {
         (Feishu, 200, r#"{"code":0,"data":{},"msg":"success"}"#),
         (Feishu, 200, r#"{"StatusCode":0}"#),
         (Webhook, 202, r#"{"errcode":1}"#),
+        (Pagerduty, 202, r#"{"status":"success"}"#),
+        (Teams, 200, "1"),
+        (Discord, 200, r#"{"id":"7"}"#),
     ] {
         assert_eq!(judge(kind, status, body), Ok(format!("HTTP {status}: {body}")));
     }
@@ -46,7 +50,23 @@ fn a_failure_says_whether_and_when_to_try_again() {
         (Feishu, 400, r#"{"code":9499,"msg":"too many request"}"#, after(60_000)),
         (Feishu, 200, r#"{"code":11232}"#, after(60_000)),
         (Feishu, 502, r#"{"code":0}"#, soon),
-        (Webhook, 302, "", never),
+        (Pagerduty, 400, "Invalid routing key", never),
+        (Pagerduty, 429, "", after(3_000)),
+        (Teams, 200, "Microsoft Teams endpoint returned HTTP error 429", soon),
+        (Discord, 404, r#"{"code":10015}"#, never),
+        (Discord, 429, r#"{"retry_after":64.5}"#, after(64_500)),
+        (Discord, 429, r#"{"retry_after":-1}"#, after(3_000)),
+        // No service documents these as permanent.
+        (Webhook, 302, "", soon),
+        (Webhook, 404, "", soon),
+        (Slack, 403, "<html>a proxy</html>", soon),
+        (Dingtalk, 200, r#"{"errcode":1001}"#, soon),
+        (Wecom, 200, r#"{"errcode":6000}"#, soon),
+        (Feishu, 200, r#"{"code":11233}"#, soon),
+        (Pagerduty, 403, "", soon),
+        (Pagerduty, 200, "<html>a login page</html>", soon),
+        (Teams, 400, "", soon),
+        (Discord, 404, "<html>a proxy</html>", soon),
     ] {
         let failure = judge(kind, status, body).expect_err(body);
         assert_eq!((failure.is_permanent, failure.retry_after_ms), wanted, "{kind} {body}");

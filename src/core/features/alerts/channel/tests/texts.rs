@@ -157,7 +157,7 @@ proptest! {
 
     #[test]
     fn users_text_stays_text_and_fits_every_service(message in hostile_message()) {
-        let limits = [4_000, 9_000, 9_000, 2_048, 32 << 10, 32 << 10];
+        let limits = [4_000, 9_000, 9_000, 2_048, 32 << 10, 32 << 10, 32 << 10, 4_000, 1_980];
         for ((_, kind), limit) in ChannelKind::ALL.into_iter().zip(limits) {
             let Rendered { title, text } = render(&message, kind, Some(DASHBOARD));
             prop_assert!(text.len() <= limit, "{kind}: {}", text.len());
@@ -176,4 +176,34 @@ proptest! {
             prop_assert!(kind != ChannelKind::Slack || !rest.replace("&amp;", "").contains('&'), "{rest}");
         }
     }
+}
+
+#[test]
+fn users_text_cannot_leave_the_code_block_of_a_discord_message() {
+    let failed = message([failure(
+        "t",
+        "http://h",
+        "```\n@everyone <@1> [a](https://xcron.example)",
+    )]);
+    let body = discord_message(&failed, Some(DASHBOARD));
+    let parts: Vec<&str> = body["content"].as_str().expect("a text").split("```").collect();
+
+    assert_eq!(parts.len(), 3, "{parts:?}");
+    assert!(!parts[1].contains(['`', '@', '<']), "{parts:?}");
+    assert_eq!(parts[2], format!("\n{DASHBOARD}/tasks/t/runs/{ID}?namespace=billing"));
+}
+
+#[test]
+fn a_long_summary_or_many_lines_stay_within_the_limits_of_discord_and_teams() {
+    let mut notice = message([]);
+    notice.set_notice(
+        format!("xcron: t\n\nNew\n\n{}", format!("{}\n", "é".repeat(290)).repeat(6)),
+        1,
+    );
+    let discord = discord_message(&notice, Some(DASHBOARD));
+    assert!(discord["content"].as_str().expect("a text").len() <= 2_000);
+
+    let short_lines = message((0..2).map(|number| failure(&format!("t{number}"), "http://h", &"\"\n".repeat(250))));
+    let card = teams_message(&short_lines, Some(DASHBOARD)).to_string();
+    assert!(card.len() < 14_000, "{} bytes, which double in UTF-16", card.len());
 }
