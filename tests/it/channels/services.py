@@ -119,7 +119,8 @@ def pagerduty(_key: str, _query: dict[str, str], body: dict[str, Any], size: int
     """The text of an accepted event is what it has done to its alert."""
     alert, action, payload = body.get("dedup_key", ""), body.get("event_action"), body.get("payload", {})
     is_complete = 0 < len(payload.get("summary", "")) <= 1024 and payload.get("source")
-    is_trigger = action == "trigger" and is_complete and payload.get("severity") in ("critical", "error", "warning", "info")
+    has_severity = payload.get("severity") in ("critical", "error", "warning", "info")
+    is_trigger = action == "trigger" and is_complete and has_severity
     if body.get("routing_key") != ROUTING_KEY:
         return 400, f"Invalid routing key {body.get('routing_key')}"
     if size > 512000 or not 0 < len(alert) <= 255 or not (is_trigger or action == "resolve"):
