@@ -10,7 +10,7 @@ use crate::format::grouped;
 use crate::saved;
 use crate::visit::{PageResult, Visit};
 use xcron_types::audit::AuditEntry;
-use xcron_types::namespaces::{NamespaceStatus, Quota};
+use xcron_types::namespaces::{NamespaceStatus, Quota, SetQuota};
 use xcron_types::query;
 use xcron_types::tokens::{Scope, Token};
 
@@ -101,7 +101,7 @@ fn columns(quota: &Quota) -> [Option<u64>; 5] {
 
 /// The URL of the namespaces page, with its form prefilled to edit this namespace's quota.
 fn edit_path(namespace: &str, quota: &Quota) -> String {
-    let path = format!("/namespaces?name={namespace}&{}", query::encode(quota));
+    let path = format!("/namespaces?name={namespace}&edit={namespace}&{}", query::encode(quota));
     path.trim_end_matches('&').to_owned()
 }
 
@@ -124,10 +124,10 @@ pub(crate) async fn namespaces(visit: Arc<Visit>) -> PageResult {
 }
 
 pub(crate) async fn set_quota(visit: Arc<Visit>) -> PageResult {
-    let quota = visit.fields.parse()?;
+    let patch = visit.fields.patch_of_limits::<SetQuota>()?;
     let notes = match visit.fields.get("name") {
-        "*" => visit.api.put_default_quota(&quota).await?.notes,
-        name => visit.api.put_namespace(name, &quota).await?.notes,
+        "*" => visit.api.update_default_quota(&patch).await?.notes,
+        name => visit.api.update_namespace(name, &patch).await?.notes,
     };
     Ok(saved::respond(&visit, &notes, "/namespaces?done=edit"))
 }

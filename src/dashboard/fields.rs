@@ -1,6 +1,8 @@
 //! Names and values of a query string or a form, and how they are passed to the API or to a shell.
 
+use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
 use url::form_urlencoded;
 
 use crate::error::PageError;
@@ -56,6 +58,21 @@ impl Fields {
     /// Reads a request type of the API from the fields that have the same names. Others are ignored.
     pub(crate) fn parse<T: DeserializeOwned>(&self) -> Result<T, PageError> {
         parse(&self.among(query::names::<T>()))
+    }
+
+    /// Reads a form of limits as a merge patch. An empty field removes its limit only if the form was opened to edit
+    /// that name, because otherwise it has not shown the stored limits.
+    pub(crate) fn patch_of_limits<T: DeserializeOwned + Serialize>(&self) -> Result<Value, PageError> {
+        let given = json!(self.parse::<T>()?);
+        let has_shown_limits = self.is("edit", self.get("name"));
+
+        let mut patch = json!({});
+        for name in query::names::<T>() {
+            if has_shown_limits || !given[name].is_null() {
+                patch[name] = given[name].clone();
+            }
+        }
+        Ok(patch)
     }
 }
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 
 use crate::saved;
 use askama::Template;
-use serde_json::json;
 use xcron_types::flows::{Flow, FlowLimits};
 
 use crate::error::PageError;
@@ -75,15 +74,9 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
 pub(crate) async fn change(visit: Arc<Visit>) -> PageResult {
     let name = visit.fields.get("name");
     let request = match visit.fields.get("do") {
-        // Only a form that has shown the flow's limits may remove one.
-        "set" if visit.fields.is("edit", name) => visit.api.put_flow(name, &visit.fields.parse()?),
-        "set" => {
-            let mut patch = json!(visit.fields.parse::<FlowLimits>()?);
-            if let Some(limits) = patch.as_object_mut() {
-                limits.retain(|_, limit| !limit.is_null());
-            }
-            visit.api.update_flow(name, &patch)
-        }
+        "set" => visit
+            .api
+            .update_flow(name, &visit.fields.patch_of_limits::<FlowLimits>()?),
         "pause" => visit.api.pause_flow(name, &visit.fields.parse()?),
         "resume" => visit.api.resume_flow(name),
         _ => return Err(visit.unknown_action()),

@@ -270,19 +270,19 @@ async fn the_health_report_says_that_a_run_resumes_by_itself() {
     let outage = Outage::of_task(json!({})).await;
     outage.node.advance("20m");
 
-    outage.node.types("check --details", 0, "resumes by itself");
+    outage.node.types("check --details", 1, "resumes by itself");
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_health_report_names_only_a_wait_that_no_repair_shortens() {
     let outage = Outage::of_task(json!({})).await;
     outage.node.advance("1h");
-    let report = outage.node.types("check --details", 0, "resumes by itself");
+    let report = outage.node.types("check --details", 1, "resumes by itself");
     assert!(!report.contains("not before"), "{report}");
 
     outage.shop.respond(429, 3_600);
     outage.node.advance("1m");
-    outage.node.types("check --details", 0, "works, but not before 20");
+    outage.node.types("check --details", 1, "works, but not before 20");
 }
 
 #[tokio::test(flavor = "multi_thread")]

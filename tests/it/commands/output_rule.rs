@@ -122,7 +122,7 @@ const LINES: &str = "\
     profile use p
     profile list
     profile remove p
-    setup HOST --directory etc1 --data data1
+    setup HOST --directory etc1 --data data1 --backup none
     join etc1/join.json --host HOST --directory etc2 --data data2";
 
 /// The files that [`LINES`] name, besides the secrets.

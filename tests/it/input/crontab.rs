@@ -200,3 +200,13 @@ async fn a_task_of_an_older_release_keeps_its_id_even_without_the_worker_file() 
     assert_eq!(task["id"], id);
     assert_eq!(policies(&task), json!(["payout", "allow", null, "scheduled"]));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_fails_if_it_leaves_a_job_behind() {
+    let machine = Machine::start().await;
+    machine.import("MAILTO=ops\n0 1 * * * /opt/backup\n", "");
+
+    let (code, output) = machine.import_in("UTC", "0 1 * * * /opt/backup\n@reboot /opt/warm\n", "");
+
+    assert!(code == 1 && output.contains("jobs not imported: 1"), "{code} {output}");
+}

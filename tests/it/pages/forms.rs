@@ -141,6 +141,7 @@ async fn limits(browser: &mut Client) {
     submit(browser, "/flows", &[("do", "pause"), ("name", "bank")]).await;
     shows(browser, "/", "bank is paused").await;
     submit(browser, "/namespaces", &[("name", "shop"), ("pending", "12345")]).await;
+    submit(browser, "/namespaces", &[("name", "shop"), ("task_bytes", "900")]).await;
     shows(browser, "/namespaces", "12,345").await;
     let (made, _) = submit(
         browser,

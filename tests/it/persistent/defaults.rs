@@ -106,7 +106,7 @@ async fn the_health_report_says_when_a_run_with_a_failing_handler_is_sent_again(
     outage.node.advance("10h");
     outage.node.types(
         "check --details",
-        0,
+        1,
         "another request to its path succeeds, or else by 20",
     );
 }
