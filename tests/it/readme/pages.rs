@@ -113,6 +113,8 @@ async fn monitoring() {
     ));
     example.prepare("xcron clock advance --by 1d");
     example.replace("late_p99=5ms", "late_p99=...ms");
+    // The check fails beside failed work.
+    example.replace("$ xcron check", "$ ! xcron check");
     example.check().await;
 }
 
