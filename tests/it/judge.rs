@@ -21,7 +21,8 @@
 //!
 //! These variables change a run:
 //!
-//! - `XCRON_TEST_JUDGE_SEEDS`: the number of seeds, from `XCRON_TEST_SEED` on. The default is 64.
+//! - `XCRON_TEST_JUDGE_SEEDS`: the number of seeds, from `XCRON_TEST_SEED` on. The default is 64, and 12 for
+//!   `judge::crowds`.
 //! - `XCRON_TEST_JUDGE_BIN`: the program that the judge runs, instead of this build.
 //! - `XCRON_TEST_JUDGE_SHRINKS`: the rounds in which `judge::overdue` and `judge::deploys` shrink a fault, by default
 //!   4.

@@ -294,6 +294,7 @@ async fn what_a_chat_was_last_told_is_still_true() {
         scripts_per_node: 64,
         nodes_at_once: 16,
         shrink_rounds: 0,
+        ..Effort::default()
     };
     judge(draw, play, &FAULTS, WORTH_REACHING, &[1_267, 1_480], effort).await;
 }

@@ -105,8 +105,7 @@ impl<'s> Stage<'s> {
             self.outside.0.lock()[seat].begin_tick(now, &script.steps_at(now));
             for step in script.steps_at(now) {
                 if let Step::Repair(wave) = step {
-                    let tasks = json!({"label": format!("wave={wave}")});
-                    api.post("/v1/fires:retry", &tasks).await.expect("a valid filter");
+                    retry(api, wave).await;
                 }
             }
         }
@@ -167,6 +166,17 @@ async fn create_tasks(script: &Script, api: &mut Api, hosts: &[String]) {
     }
 }
 
+async fn retry(api: &mut Api, wave: usize) {
+    let mut request = json!({"label": format!("wave={wave}")});
+    loop {
+        let response = api.post("/v1/fires:retry", &request).await.expect("a valid filter");
+        if response["next_page_token"].is_null() {
+            return;
+        }
+        request["page_token"] = response["next_page_token"].clone();
+    }
+}
+
 async fn play(scripts: &[Script]) -> Vec<Option<Transcript>> {
     let mut stage = Stage::set_up(scripts).await;
     for now in 1..=LAST_TICK {
@@ -184,9 +194,10 @@ async fn play(scripts: &[Script]) -> Vec<Option<Transcript>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_message_names_what_is_new_and_counts_the_rest() {
-    // A node mostly waits for its channels' rate limits.
+    // An unoptimised program needs seconds for each report on so many tasks, so the gate plays few seeds.
     let effort = Effort {
-        scripts_per_node: 12,
+        seeds: 12,
+        scripts_per_node: 6,
         nodes_at_once: 6,
         shrink_rounds: 0,
     };

@@ -17,6 +17,8 @@ const OPERATORS_AT_ONCE: usize = 8;
 
 /// How a test spreads its scripts over nodes, and how long it shrinks a fault.
 pub struct Effort {
+    /// The number of seeds that the gate plays.
+    pub seeds: u64,
     pub scripts_per_node: usize,
     pub nodes_at_once: usize,
     pub shrink_rounds: u64,
@@ -25,6 +27,7 @@ pub struct Effort {
 impl Default for Effort {
     fn default() -> Self {
         Self {
+            seeds: SEEDS,
             scripts_per_node: 128,
             nodes_at_once: NODES_AT_ONCE,
             shrink_rounds: setting("XCRON_TEST_JUDGE_SHRINKS", 4),
@@ -121,14 +124,17 @@ pub async fn judge<Settings: Clone + Debug, Step: Copy + Debug>(
             .filter_map(|(script, transcript)| Some((script, transcript?)))
             .collect()
     };
-    let (first, count) = (setting("XCRON_TEST_SEED", 1), setting("XCRON_TEST_JUDGE_SEEDS", SEEDS));
+    let (first, count) = (
+        setting("XCRON_TEST_SEED", 1),
+        setting("XCRON_TEST_JUDGE_SEEDS", effort.seeds),
+    );
     let mut seeds: Vec<u64> = (first..first + count).collect();
-    seeds.extend(regression_seeds.iter().filter(|_| (first, count) == (1, SEEDS)));
+    seeds.extend(regression_seeds.iter().filter(|_| (first, count) == (1, effort.seeds)));
     let count = seeds.len();
     let mut played = play_all(seeds.into_iter().map(draw).collect()).await;
     assert!(!played.is_empty(), "no script got all its responses");
     // Coverage is reproducible only if all default seeds were played.
-    let is_complete = first == 1 && (1..=SEEDS).all(|seed| played.iter().any(|(script, _)| script.seed == seed));
+    let is_complete = first == 1 && (1..=effort.seeds).all(|seed| played.iter().any(|(script, _)| script.seed == seed));
     let mut reached = BTreeMap::<String, usize>::new();
     for (what, times) in played.iter().flat_map(|(_, transcript)| &transcript.reached) {
         *reached.entry(what.clone()).or_default() += times;

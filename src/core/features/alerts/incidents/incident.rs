@@ -151,8 +151,9 @@ impl<'log> Incident<'log> {
         for trouble in &mut self.troubles {
             let observation = observations.of(&trouble.subject);
             let has_events = trouble.has_unreported_events;
-            let has_begun_failing =
-                trouble.stage != Stage::ReportedOngoing || trouble.failing_since_ms > Some(occasion.previous_notice_ms);
+            let fails_again = trouble.failing_since_ms > Some(occasion.previous_notice_ms)
+                && observation.amount() > trouble.reported_severity;
+            let has_begun_failing = trouble.stage != Stage::ReportedOngoing || fails_again;
             let is_news = trouble.mark_reported(observation, observations.is_report_complete, now_ms);
             let is_shown = match trouble.stage {
                 Stage::ReportedOngoing => true,

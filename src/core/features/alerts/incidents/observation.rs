@@ -12,6 +12,7 @@ use crate::features::alerts::event;
 use crate::features::alerts::incidents::evidence::Evidence;
 use crate::features::alerts::incidents::part::counts_unlisted_tasks;
 use crate::features::alerts::incidents::subject::{Subject, is_absent_node, key};
+use crate::features::alerts::incidents::totals::Overlap;
 use crate::features::alerts::message::{AlertEvent, EventDigest};
 use crate::features::alerts::sending::settings_hash;
 use crate::features::overdue::assess::{Assessment, OverdueContext};
@@ -146,7 +147,8 @@ impl Observation {
             _ if has_absent_node && follows_from_absent_node(finding) => 0,
             _ => 1,
         };
-        self.findings.iter().map(amount_of).sum()
+        let total: u64 = self.findings.iter().map(amount_of).sum();
+        total.saturating_sub(Overlap::of(self.findings.iter()).count)
     }
 
     pub(super) fn last_event(&self) -> Option<String> {
@@ -535,6 +537,8 @@ fn has_recent_failure(state: &TaskState, now_ms: u64) -> bool {
     newest_first
         .filter(|run| run.attempts > 0 && run.fire.trigger != Trigger::Result)
         .take(2)
+        // A person has repaired the failures before a successful retry.
+        .take_while(|run| !(run.fire.trigger.is_redrive() && run.verdict == Verdict::Delivered))
         .any(|run| run.verdict == Verdict::Failed && now_ms < run.at_ms + RECENT_FAILURE_MS)
 }
 

@@ -19,7 +19,7 @@ pub(super) fn totals(findings: &[&HealthFinding]) -> String {
         }
     }
 
-    let overlap = Overlap::of(findings);
+    let overlap = Overlap::of(findings.iter().copied());
     let mut parts = Vec::new();
     for (count, word) in [(overdue.saturating_sub(overlap.count), "overdue"), (failed, "failed")] {
         if count > 0 {
@@ -36,20 +36,20 @@ pub(super) fn totals(findings: &[&HealthFinding]) -> String {
 }
 
 /// The periods that are counted twice, because a failed period also becomes overdue.
-struct Overlap {
+pub(super) struct Overlap {
     /// An upper bound, unless `is_exact`.
-    count: u64,
+    pub(super) count: u64,
     is_exact: bool,
 }
 
 impl Overlap {
-    fn of(findings: &[&HealthFinding]) -> Self {
+    pub(super) fn of<'f>(findings: impl Iterator<Item = &'f HealthFinding>) -> Self {
         let mut overdue = 0;
         let mut failed = 0;
         let mut periods = BTreeSet::new();
         let mut has_all_labels = true;
 
-        for finding in findings.iter().filter(|finding| !finding.periods.is_empty()) {
+        for finding in findings.filter(|finding| !finding.periods.is_empty()) {
             match finding.kind {
                 FindingKind::Overdue => overdue += finding.count,
                 FindingKind::OpenFailures => failed += finding.count,

@@ -129,6 +129,20 @@ fn many_failed_periods_that_are_also_overdue_are_not_counted_twice() {
 }
 
 #[test]
+fn a_failed_period_that_becomes_overdue_is_no_new_failure() {
+    let mut failed = clearing();
+    failed.kind = FindingKind::OpenFailures;
+
+    let mut chat = Chat::new();
+    chat.pass(1, &[failed.clone(), orders(1)]);
+    chat.succeed();
+    chat.pass(14, std::slice::from_ref(&failed));
+    let notices = chat.notices.len();
+    chat.pass(15, &[failed, clearing()]);
+    assert_eq!(chat.notices.len(), notices, "{}", chat.last());
+}
+
+#[test]
 fn a_dead_node_is_one_incident_whatever_follows_from_it() {
     let problem = |problem| HealthFinding::of_problem(FindingKind::Cluster, problem);
     let dead = problem(ClusterProblem::NodeDead {
