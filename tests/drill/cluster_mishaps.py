@@ -64,7 +64,7 @@ def receivers_certificate_expires(scene: TrustingTestAuthority) -> None:
 def node_is_dead(scene: ThreeNodes) -> None:
     scene.nodes[2].power_off()
     scene.change_price("--after 1m")
-    scene.within(12, lambda: scene.message_with("2 of 3 replicas"))
+    scene.within(12, lambda: scene.message_with("2 of 3 replicas", "Open: 1 incident"))
     scene.require_work_done()
 
     scene.nodes[2].start_node()
