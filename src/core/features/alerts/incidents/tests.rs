@@ -525,8 +525,11 @@ proptest! {
             chat.pass(minutes, &findings);
 
             prop_assert!(chat.log.troubles.len() <= TASKS_MAX + 1);
-            let told = chat.log.troubles.iter().filter(|incident| incident.stage == Stage::ReportedOngoing);
-            prop_assert!(minutes <= 16 || told.count() >= tasks.min(TASKS_MAX - 1));
+            for number in 0..tasks {
+                let task = Subject::Task(format!("t{number}"));
+                let mut told = chat.log.troubles.iter().filter(|trouble| trouble.stage == Stage::ReportedOngoing);
+                prop_assert!(minutes <= 16 || told.any(|trouble| trouble.subject == task || trouble.has_member(&task)));
+            }
         }
 
         chat.pass(8 * HOUR, &[]);
