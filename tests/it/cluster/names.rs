@@ -175,7 +175,11 @@ async fn a_name_stands_for_its_node_unless_two_have_it() {
         (Method::DELETE, "xcron-1", StatusCode::CONFLICT),
         (Method::POST, "xcron-0:drain", StatusCode::BAD_REQUEST),
         (Method::POST, "xcron-9:drain", StatusCode::NOT_FOUND),
-        (Method::POST, "xcron-1:drain", StatusCode::ACCEPTED),
+        (
+            Method::POST,
+            "xcron-1:drain?allow_fewer_replicas=true",
+            StatusCode::ACCEPTED,
+        ),
     ] {
         let reply = cluster
             .client(0)
