@@ -13,7 +13,8 @@ use crate::named_enum;
 
 mod retry;
 
-pub use retry::{OmissionCause, OmittedRun, RetriedRun, RetryRunsRequest, RetryRunsResponse};
+pub use crate::fires::OmissionCause;
+pub use retry::{OmittedRun, RetriedRun, RetryRunsRequest, RetryRunsResponse};
 
 /// Additional query parameters for listing failed runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]

@@ -4,7 +4,6 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::common::{Label, MissingGroup, Page};
-use crate::failures::OmissionCause;
 use crate::json::{Bounded, Timestamp};
 use crate::limits::{REDRIVES_MAX, URL_BYTES_MAX};
 use crate::named_enum;
@@ -315,5 +314,25 @@ impl Page for FailedPage {
 
     fn into_items(self) -> Vec<FailedFire> {
         self.fires
+    }
+}
+
+named_enum! {
+    /// Why a retry has left an unfinished run as it is.
+    #[non_exhaustive]
+    pub enum OmissionCause {
+        /// The run's work may be done already. That includes an at-most-once run that was sent.
+        InDoubt = "in_doubt",
+        /// The task is paused, which holds the run's next attempt.
+        Paused = "paused",
+        /// The period waits for a parent task, and starts by itself.
+        Parent = "parent",
+        /// The entry only counts failures that are too old to retry.
+        TooOld = "too_old",
+        /// The run is waiting for its next attempt, but last failed before `since`.
+        BeforeSince = "before_since",
+        /// The task's `misfire.grace` has passed since the run was due.
+        Grace = "grace",
+        _ => Unknown,
     }
 }

@@ -4,10 +4,9 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::common::{Label, MissingGroup};
-use crate::fires::RefusedFire;
+use crate::fires::{OmissionCause, RefusedFire};
 use crate::json::{Timestamp, is_default};
 use crate::limits::URL_BYTES_MAX;
-use crate::named_enum;
 
 /// Selects the unfinished runs to retry. A run must match every filter. Without a filter, `all` is required.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -97,25 +96,5 @@ impl OmittedRun {
             fire_id: run.fire_id,
             cause,
         }
-    }
-}
-
-named_enum! {
-    /// Why a retry has left an unfinished run as it is.
-    #[non_exhaustive]
-    pub enum OmissionCause {
-        /// The run's work may be done already. That includes an at-most-once run that was sent.
-        InDoubt = "in_doubt",
-        /// The task is paused, which holds the run's next attempt.
-        Paused = "paused",
-        /// The period waits for a parent task, and starts by itself.
-        Parent = "parent",
-        /// The entry only counts failures that are too old to retry.
-        TooOld = "too_old",
-        /// The run is waiting for its next attempt, but last failed before `since`.
-        BeforeSince = "before_since",
-        /// The task's `misfire.grace` has passed since the run was due.
-        Grace = "grace",
-        _ => Unknown,
     }
 }
