@@ -30,12 +30,25 @@ pub fn of_task(before: &TaskView, after: &TaskView) -> Vec<String> {
 
 /// The part of [`of_task`] that does not depend on the task's state. It quotes no removed value, which may be a secret.
 pub fn of_definition(old: &Definition, new: &Definition) -> Vec<String> {
-    let new_fields = chosen_fields(new);
-    let versions = [json_of(&chosen_fields(old)), json_of(&new_fields), json_of(&new_fields)];
-    let mut notes = removal_notes(versions, Quoted::Nothing);
-
     let old_zone = old.timezone().unwrap_or("UTC");
     let new_zone = new.timezone().unwrap_or("UTC");
+    let mut old_fields = chosen_fields(old);
+    let new_fields = chosen_fields(new);
+
+    // Entries that follow the task into another zone are not removed.
+    if let (Some(before), Some(after)) = (&mut old_fields, &new_fields)
+        && old_zone != new_zone
+    {
+        if old.bounds.exclude.len() == new.bounds.exclude.len() {
+            before.schedule.exclude.clone_from(&after.schedule.exclude);
+        }
+        if old.schedule.entries().len() == new.schedule.entries().len() {
+            before.schedule.any.clone_from(&after.schedule.any);
+        }
+    }
+
+    let versions = [json_of(&old_fields), json_of(&new_fields), json_of(&new_fields)];
+    let mut notes = removal_notes(versions, Quoted::Nothing);
     if old_zone != new_zone {
         notes.push(format!(
             "This write changes the time zone from {old_zone} to {new_zone}."
@@ -202,6 +215,19 @@ mod tests {
         assert_eq!(
             of_resource(&old, &new, &request),
             ["This write removes entries of `channels` (b), `digest`, `when.failed`."]
+        );
+    }
+
+    #[test]
+    fn exclusions_that_follow_a_new_zone_are_not_called_removed() {
+        let task =
+            r#"{"schedule":{"cron":"@daily","exclude":[{"cron":"* * * * SAT"}]},"callback":{"url":"http://h/"}}"#;
+        let old = crate::form::read::whole(task.as_bytes(), "default", 0).expect("valid");
+        let (new, _) = crate::form::read::patched(&old, r#"{"schedule":{"timezone":"Asia/Tokyo"}}"#, 0).expect("valid");
+
+        assert_eq!(
+            of_definition(&old, &new),
+            ["This write changes the time zone from UTC to Asia/Tokyo."]
         );
     }
 
