@@ -99,7 +99,7 @@ enum Command {
         data: PathBuf,
         #[command(flatten)]
         restore: Restore,
-        /// Run no tasks until 'xcron cluster resume-runs'; always so for a continuous backup
+        /// Run no tasks until 'xcron cluster resume-runs' even if the backup is of a frozen cluster
         #[arg(long = "hold-runs")]
         hold_firing: bool,
     },

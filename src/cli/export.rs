@@ -1,4 +1,4 @@
-//! `xcron export`: writes tasks as lines of JSON, for `xcron import` and for people. It reads a running cluster through `GET
+//! `xcron export`: writes tasks and their resources as lines of JSON, for `xcron import` and for people. It reads a running cluster through `GET
 //! /v1/export`, or the data directory of a stopped node under its lock. `export/deleted.rs` reads a continuous backup.
 //!
 //! `core/export.rs` owns the form of a line.
@@ -7,36 +7,41 @@ use std::io::{self, BufWriter, Write};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
-use anyhow::Context;
+use anyhow::{Context, bail, ensure};
 use futures_util::TryStreamExt;
 
 use crate::backup::Point;
 use crate::complain;
-use crate::exit::usage;
-use crate::online::{Api, Online};
-use xcron_core::export::{GroupSet, LimitLine, alerting_lines, is_exported, ledger_text, limit_lines_of, text};
+use crate::exit::{CliError, Exit, usage};
+use crate::online::Online;
+use xcron_core::directory::Directory;
+use xcron_core::export::{
+    GroupSet, LimitLine, ReadLine, alerting_lines, is_exported, ledger_text, limit_lines_of, text,
+};
 use xcron_server::config::Config;
 use xcron_server::node::{Offline, Survey};
 use xcron_types::id::GroupId;
 use xcron_types::json::Timestamp;
+use xcron_types::text::escaped_json;
 
 mod deleted;
 
 const EXAMPLES: &str = "\
 Examples:
-  xcron export --all > tasks.ndjson
+  xcron export > tasks.ndjson
   xcron export --as yaml > xcron.yaml
   xcron export --backup s3://bucket/xcron --key-file backup.key --deleted-since 30m > deleted.ndjson
   xcron export --data /var/lib/xcron > tasks.ndjson
   xcron export --data /var/lib/xcron | xcron import --api http://127.0.0.1:8000";
 
-const NOT_WITH_BACKUP: [&str; 8] = [
+const NOT_WITH_BACKUP: [&str; 9] = [
     "api",
     "profile",
     "curl",
     "data",
     "finished",
     "all",
+    "tasks_only",
     "form",
     "only_groups",
 ];
@@ -48,10 +53,11 @@ const NOT_WITH_BACKUP: [&str; 8] = [
     mut_arg("until", deleted_since),
     mut_args = |arg| if ["history", "key_file"].contains(&arg.get_id().as_str()) { only_with_backup(arg) } else { arg }
 )]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 pub(super) struct Args {
     #[command(flatten)]
     online: Online,
-    /// Read a stopped node's data directory instead of a cluster; it has only the groups that the node holds
+    /// Read a stopped node's data directory instead of a cluster
     #[arg(long, value_name = "DIR", conflicts_with_all = ["api", "profile", "curl"])]
     data: Option<PathBuf>,
     /// Read deleted tasks from a continuous backup instead, for 'xcron import --undelete'
@@ -62,15 +68,21 @@ pub(super) struct Args {
     /// Key file with which the node encrypted the tasks' headers and the channels' secrets
     #[arg(long, value_name = "FILE", requires = "offline")]
     header_key_file: Option<PathBuf>,
-    /// Include finished tasks that are still retained
+    /// Include finished tasks that have no open failures
     #[arg(long)]
     finished: bool,
-    /// Include flows, their pauses, quotas, calendars, channels with their secrets, and alert rules. Tokens are never exported
+    /// Include quotas. Tokens are never exported
     #[arg(long)]
     all: bool,
-    /// Write one namespace as a file for 'xcron apply', without progress, and with *** for known secrets
-    #[arg(long = "as", value_name = "FORMAT", value_parser = ["yaml"], conflicts_with_all = ["data", "finished", "all", "curl"])]
+    /// Leave out flows with their pauses, calendars, channels and alert rules
+    #[arg(long, conflicts_with = "all")]
+    tasks_only: bool,
+    /// Write one namespace as a file for 'xcron apply', with *** for known secrets
+    #[arg(long = "as", value_name = "FORMAT", value_parser = ["yaml"], conflicts_with_all = ["data", "finished", "all", "tasks_only", "curl"])]
     form: Option<String>,
+    /// With --as: leave out what a file cannot hold: unfinished runs, progress, countdowns and the pauses of flows
+    #[arg(long, requires = "form", conflicts_with_all = ["offline", "finished", "all", "tasks_only", "curl"])]
+    definitions_only: bool,
     /// With --as: only the tasks of this owner
     #[arg(long, value_name = "NAME", requires = "form")]
     owner: Option<String>,
@@ -109,7 +121,8 @@ pub(super) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
         }
         (Some(data), _) => runtime.block_on(of_directory(data, &args, &mut out)),
         _ if args.form.is_some() => runtime.block_on(async {
-            super::apply::export::write(&args.online.api()?, args.owner.as_deref(), &mut out).await
+            let api = args.online.api()?;
+            super::apply::export::write(&api, args.owner.as_deref(), args.definitions_only, &mut out).await
         }),
         _ => runtime.block_on(of_cluster(&args, &mut out)),
     };
@@ -135,82 +148,65 @@ async fn of_cluster(args: &Args, out: &mut impl Write) -> anyhow::Result<()> {
     if args.all {
         api.refuse_curl()?;
     }
-    let mut are_limits_known = true;
-    if !api.prints_curl_commands() {
-        match limits_of_cluster(&api).await {
-            Ok((lines, tokens)) => write_limits(&lines, tokens, args.all, out)?,
-            Err(error) if args.all => return Err(error),
-            // If the node cannot be used at all, the next request says so.
-            Err(_) => are_limits_known = false,
-        }
+    if !args.tasks_only && !api.prints_curl_commands() {
+        let lines = String::from_utf8(api.sdk().export_limits().await?.0.into())?;
+        write_resources(&lines, args.all, out)?;
     }
+
+    let mut tasks = TaskWriter::new(out);
     let mut pages = api.sdk().export(args.finished).pages();
     while let Some(page) = pages.try_next().await? {
-        out.write_all(&page.body)?;
+        tasks.write(str::from_utf8(&page.body)?)?;
     }
     let mut ledgers = api.sdk().list_ledgers().items();
     while let Some(ledger) = ledgers.try_next().await? {
-        out.write_all(ledger_text(&ledger).as_bytes())?;
+        tasks.write(&ledger_text(&ledger))?;
     }
-    if !are_limits_known {
-        complain("not exported: any flows with their pauses, quotas and tokens. The node did not list them");
+    tasks.finish()
+}
+
+/// Writes the lines of resources. They come before the tasks, so that an import pauses a flow before its tasks exist.
+fn write_resources(lines: &str, with_quotas: bool, out: &mut impl Write) -> anyhow::Result<()> {
+    for line in lines.lines() {
+        if with_quotas || LimitLine::from_json(line.as_bytes())?.quota.is_none() {
+            writeln!(out, "{}", escaped_json(line))?;
+        }
     }
     Ok(())
 }
 
-/// The lines of flows, quotas, channels and alert rules, and the number of tokens.
-async fn limits_of_cluster(api: &Api) -> anyhow::Result<(String, usize)> {
-    let lines = String::from_utf8(api.sdk().export_limits().await?.0.into())?;
-    Ok((lines, api.narrowed(api.sdk().list_tokens()).await?.tokens.len()))
+/// Writes the lines of tasks, and notices those that lack some of their task's failures.
+struct TaskWriter<'a, W> {
+    out: &'a mut W,
+    unlisted_failures: u64,
 }
 
-/// Writes these lines if they are wanted, and names what is left out. They come before the tasks, so that an import
-/// pauses a flow before its tasks exist.
-fn write_limits(lines: &str, tokens: usize, is_wanted: bool, out: &mut impl Write) -> anyhow::Result<()> {
-    if is_wanted {
-        for line in lines.lines() {
-            writeln!(out, "{}", xcron_types::text::escaped_json(line))?;
-        }
-    } else if !lines.is_empty() {
-        let limits: Vec<LimitLine> = lines.lines().map(serde_json::from_str).collect::<Result<_, _>>()?;
-        let flows = || limits.iter().filter_map(|line| line.flow.as_ref());
-        let paused = flows().filter(|flow| flow.paused.is_some()).count();
-        let quotas = limits.iter().filter(|line| line.quota.is_some()).count();
-        let effect = if paused > 0 {
-            ". Without it, the tasks of paused flows will run after an import"
-        } else {
-            ""
-        };
-        if flows().count() + quotas > 0 {
-            complain(&format!(
-                "not exported: flows ({}, paused: {paused}) and quotas ({quotas}). Add --all to include them{effect}",
-                flows().count()
-            ));
-        }
-        if let calendars @ 1.. = limits.iter().filter(|line| line.calendar.is_some()).count() {
-            complain(&format!(
-                "not exported: calendars ({calendars}). Add --all to include them: their tasks cannot be imported without them"
-            ));
-        }
-        if let moves @ 1.. = limits.iter().filter(|line| line.moved.is_some()).count() {
-            complain(&format!(
-                "not exported: moves ({moves}). Add --all to include them: receivers that have moved may need them to verify signatures"
-            ));
-        }
-        let channels = limits.iter().filter(|line| line.channel.is_some()).count();
-        let alerts = limits.iter().filter(|line| line.alert.is_some()).count();
-        if channels > 0 {
-            complain(&format!(
-                "not exported: channels ({channels}) and alert rules ({alerts}). Add --all to include them"
-            ));
+impl<'a, W: Write> TaskWriter<'a, W> {
+    fn new(out: &'a mut W) -> Self {
+        Self {
+            out,
+            unlisted_failures: 0,
         }
     }
-    if tokens > 0 {
-        complain(&format!(
-            "not exported: API tokens ({tokens}). Create new ones after an import, or use 'xcron backup', which keeps them"
-        ));
+
+    fn write(&mut self, lines: &str) -> anyhow::Result<()> {
+        for line in lines.lines().filter(|line| line.contains("\"unlisted_failures\"")) {
+            self.unlisted_failures += ReadLine::from_json(line.as_bytes())?.state.unlisted_failures;
+        }
+        Ok(self.out.write_all(lines.as_bytes())?)
     }
-    Ok(())
+
+    fn finish(self) -> anyhow::Result<()> {
+        if self.unlisted_failures == 0 {
+            return Ok(());
+        }
+        let text = format!(
+            "the export lacks {} open failures, because their tasks have more than a line can hold",
+            self.unlisted_failures
+        );
+        let advice = "retry or resolve those of the tasks with `unlisted_failures`, or use 'xcron backup'";
+        Err(CliError::new(Exit::Failed, text).next(advice).into())
+    }
 }
 
 async fn of_directory(data: PathBuf, args: &Args, out: &mut impl Write) -> anyhow::Result<()> {
@@ -229,46 +225,39 @@ async fn of_directory(data: PathBuf, args: &Args, out: &mut impl Write) -> anyho
             group.0
         )));
     }
+
     // Even if the log cannot be applied, what is in the store is exported.
     let replayed = node.replay().await;
-    if let Ok(survey) = node.survey().await {
-        name_missing(&survey, &wanted);
+    let survey = node.survey().await;
+    let directory = node.directory();
+    if let Ok(directory) = &directory
+        && !args.tasks_only
+    {
+        write_resources(&resource_lines(directory)?, args.all, out)?;
     }
-    let limits = node.directory();
-    if let Ok(directory) = &limits {
-        let alerting = match alerting_lines(directory, None) {
-            Err(sealed) if args.all => anyhow::bail!("{sealed}; pass their key with --header-key-file"),
-            Err(sealed) => {
-                complain(&format!("not exported: channels and alert rules; {sealed}"));
-                String::new()
-            }
-            Ok(lines) => lines,
-        };
-        let lines = limit_lines_of(directory, None) + &alerting;
-        write_limits(&lines, directory.tokens.len(), args.all, out)?;
-    }
+
+    let mut tasks = TaskWriter::new(out);
     node.each_task(|mut task, state| -> anyhow::Result<()> {
-        if is_exported(state.life, args.finished || state.ledger.is_some())
-            && wanted.contains(groups.group_of(task.id.key().shard()))
-        {
-            anyhow::ensure!(
-                !task.definition.callback.has_sealed(),
-                "the export is incomplete: the headers of task {} are encrypted; pass their key with --header-key-file",
-                task.id
-            );
-            if let (Ok(directory), Some(_)) = (&limits, &state.ledger) {
-                directory.attach_calendar(task.id.namespace(), &mut task.definition.bounds);
-            }
-            out.write_all(text(&task, &state)?.as_bytes())?;
+        if !is_exported(&task, &state, args.finished) || !wanted.contains(groups.group_of(task.id.key().shard())) {
+            return Ok(());
         }
-        Ok(())
+        ensure!(
+            !task.definition.callback.has_sealed(),
+            "the export is incomplete: the headers of task {} are encrypted; pass their key with --header-key-file",
+            task.id
+        );
+        if let (Ok(directory), Some(_)) = (&directory, &state.ledger) {
+            directory.attach_calendar(task.id.namespace(), &mut task.definition.bounds);
+        }
+        tasks.write(&text(&task, &state, None)?)
     })?;
-    node.each_retired_ledger(limits.as_ref().ok(), |key, ledger| -> anyhow::Result<()> {
+    node.each_retired_ledger(directory.as_ref().ok(), |key, ledger| -> anyhow::Result<()> {
         if wanted.contains(groups.group_of(key.shard())) {
-            out.write_all(ledger_text(&ledger).as_bytes())?;
+            tasks.write(&ledger_text(&ledger))?;
         }
         Ok(())
     })?;
+
     if let Some(damage) = damage {
         let text = "the export may be incomplete: the state cannot be read, so it has only the tasks that are still in the log";
         return Err(anyhow::Error::new(damage).context(text));
@@ -277,20 +266,45 @@ async fn of_directory(data: PathBuf, args: &Args, out: &mut impl Write) -> anyho
         "the export is incomplete: the log cannot be applied, so its latest changes are missing. If another node's data directory \
          still exists, export it too",
     )?;
-    limits
-        .map(drop)
-        .context("the export has all tasks, but flows, quotas and tokens cannot be read")
+    if !args.tasks_only {
+        directory.context("the export has all tasks, but their resources cannot be read")?;
+    }
+    fail_if_on_other_nodes(&survey?, &wanted, args.tasks_only)?;
+    tasks.finish()
 }
 
-/// Names what only other nodes have.
-fn name_missing(survey: &Survey, wanted: &GroupSet) {
+fn resource_lines(directory: &Directory) -> anyhow::Result<String> {
+    match alerting_lines(directory, None) {
+        Ok(alerting) => Ok(limit_lines_of(directory, None) + &alerting),
+        Err(sealed) => bail!("{sealed}; pass their key with --header-key-file, or use --tasks-only"),
+    }
+}
+
+/// Fails if only other nodes have some of what the user wants.
+fn fail_if_on_other_nodes(survey: &Survey, wanted: &GroupSet, is_tasks_only: bool) -> anyhow::Result<()> {
     let missing: GroupSet = wanted.iter().filter(|group| !survey.holds(*group)).collect();
+    let mut lacks = Vec::new();
+    let mut flags = Vec::new();
     if !missing.is_empty() {
-        complain(&format!(
-            "not exported: the tasks of groups {missing}. Other nodes have them"
-        ));
+        let held: GroupSet = wanted.iter().filter(|group| survey.holds(*group)).collect();
+        lacks.push(format!("the tasks of groups {missing}"));
+        flags.push(format!("--only-groups {held}"));
     }
-    if !survey.holds(GroupId::DIRECTORY) {
-        complain("not exported: flows with their pauses, quotas and tokens. Other nodes have them");
+    if !is_tasks_only && !survey.holds(GroupId::DIRECTORY) {
+        lacks.push("flows, calendars, channels and alert rules".to_owned());
+        flags.push("--tasks-only".to_owned());
     }
+    if lacks.is_empty() {
+        return Ok(());
+    }
+
+    let text = format!(
+        "the export is incomplete: only other nodes have {}",
+        lacks.join(", and ")
+    );
+    let advice = format!(
+        "export those from their directories, and this one with {}",
+        flags.join(" ")
+    );
+    Err(CliError::new(Exit::Failed, text).next(advice).into())
 }

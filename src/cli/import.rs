@@ -2,7 +2,7 @@
 //! `import/foreign.rs` does the same for the jobs of another scheduler, and `import/undelete.rs` undoes deletes.
 //!
 //! Reads lines of `xcron export` from standard input or a file (`import/parts.rs`). A task that the node refuses, for example
-//! because another task has its id, is reported on standard error, and the exit code is 1. Counts and outcomes are not imported.
+//! because another task has its id, is reported on standard error, and the exit code is 1. The history of runs is not imported.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -24,8 +24,7 @@ use crate::online::Online;
 use crate::output::Format;
 use xcron_client::Client;
 use xcron_core::directory::resource::RESOURCES;
-use xcron_core::export::{Loss, Overdue, QuotaLine};
-use xcron_core::form::schedule::ScheduleEnd;
+use xcron_core::export::QuotaLine;
 use xcron_runtime::clock::Clock;
 use xcron_types::limits::QUOTAS_MAX;
 use xcron_types::problem::{Code, Problem};
@@ -44,7 +43,6 @@ mod origins;
 mod parts;
 mod plan;
 mod policies;
-mod position;
 mod reimport;
 mod requests;
 mod undelete;
@@ -57,14 +55,13 @@ const PARTS_AT_ONCE: usize = 8;
 const EXAMPLES: &str = "\
 Examples:
   xcron import tasks.ndjson
-  xcron export --all --data old/xcron-data | xcron import --overdue run
+  xcron export --data old/xcron-data | xcron import --overdue run
   xcron import --undelete deleted.ndjson --prefix order- --only-bulk --dry-run
   xcron import --from crontab crontab.txt --worker jobs.toml --dry-run
   xcron import --from crontab crontab.txt --worker jobs.toml --paused
   xcron import --from crontab crontab.txt --to http://127.0.0.1:9000/run/{id}
 
-An import is safe to repeat: existing tasks are left unchanged, except that an edited crontab updates its tasks.
-Recurring runs missed since the export are not backfilled.";
+An import is safe to repeat: existing tasks are left unchanged, except that an edited crontab updates its tasks.";
 
 /// Arguments of `xcron import`.
 #[derive(Debug, clap::Args)]
@@ -79,7 +76,7 @@ pub(super) struct Args {
     /// Write nothing: check and count the input; with --from or --undelete, show what would become of each task
     #[arg(long)]
     dry_run: bool,
-    /// What to do with an overdue one-shot task: skip it [default], or run it now. It may have run since the export
+    /// What to do with a one-shot or at-most-once run that has come due since the export, and so may have been sent: skip it [default], or run it now
     #[arg(long, value_name = "WHAT", value_parser = ["skip", "run"], conflicts_with = "from")]
     overdue: Option<String>,
     /// Output of 'xcron export', or another scheduler's jobs (see --from) [default: standard input]
@@ -102,8 +99,8 @@ struct Tally {
     /// Channels and alert rules are among them.
     has_alerting: bool,
     has_calendars: bool,
-    /// Number of tasks with each loss, and the name of the first.
-    losses: BTreeMap<Loss, (u64, String)>,
+    /// The number of tasks whose unfinished runs an older release has only counted, and the name of the first.
+    with_only_counts: Option<(u64, String)>,
 }
 
 /// Runs the command.
@@ -133,41 +130,28 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
         );
     }
 
-    // On the test clock, the node's time decides what is past. If the node is unreachable, the import itself reports that.
-    let reading = runtime
-        .block_on(api.auxiliary_client().clock().into_future())
-        .ok()
-        .filter(|reading| reading.frozen);
-    let frozen = reading.map(|reading| xcron_runtime::clock::FrozenClock::at(reading.now.as_millis()));
-    let clock = frozen.as_ref().map_or(clock, |frozen| frozen as &dyn Clock);
-    let overdue = match args.overdue.as_deref() {
-        Some("run") => Overdue::Fire,
-        _ => Overdue::Skip,
-    };
-    let parts = Parts::new(input, overdue, clock);
+    let runs_overdue = args.overdue.as_deref() == Some("run");
+    let parts = Parts::new(input);
     if args.dry_run {
         count_input(parts, args.format)?;
         return Ok(ExitCode::SUCCESS);
     }
 
     let progress = progress();
-    let tally = runtime.block_on(import(api.auxiliary_client(), parts, &progress));
+    let tally = runtime.block_on(import(api.auxiliary_client(), parts, runs_overdue, &progress));
     progress.finish_and_clear();
     let tally = tally?;
-    for (loss, (count, first)) in &tally.losses {
+    if let Some((count, first)) = &tally.with_only_counts {
         complain(&format!(
-            "warning: {} (tasks: {count}, such as {first})",
-            in_words(*loss)
+            "warning: the release that wrote this export left out unfinished runs and open failures (tasks: {count}, such as \
+             {first}); to keep them, export again with this one"
         ));
     }
     if tally.taken > 0 {
         complain("next: if those ids belong to tasks that were deleted by mistake, import again with --undelete");
     }
     if tally.past > 0 {
-        complain(match overdue {
-            Overdue::Skip => "next: import again with --overdue run to run the overdue one-shot tasks",
-            Overdue::Fire => "one-shot tasks that are overdue by more than their misfire.grace do not run",
-        });
+        complain("next: import again with --overdue run to run the overdue one-shot tasks");
     }
     let result = json!({
         "tasks": { "imported": tally.created, "id_in_use": tally.taken, "overdue": tally.past, "rejected": tally.refused },
@@ -184,7 +168,7 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
 }
 
 /// The dry run of an export's import: reads all of the input, and counts what would be sent.
-fn count_input(parts: Parts<'_, impl BufRead>, format: Format) -> anyhow::Result<()> {
+fn count_input(parts: Parts<impl BufRead>, format: Format) -> anyhow::Result<()> {
     let mut tasks = 0;
     let mut resources = 0;
     for part in parts {
@@ -211,7 +195,12 @@ fn progress() -> ProgressBar {
 
 /// Flows come before the tasks that follow them, so that none of these passes a limit. Quotas come last, because they would refuse
 /// tasks that the old cluster had before its quotas were set.
-async fn import(client: &Client, parts: Parts<'_, impl BufRead>, progress: &ProgressBar) -> anyhow::Result<Tally> {
+async fn import(
+    client: &Client,
+    parts: Parts<impl BufRead>,
+    runs_overdue: bool,
+    progress: &ProgressBar,
+) -> anyhow::Result<Tally> {
     let (mut tally, mut quotas) = (Tally::default(), BTreeMap::new());
     // stderr may be closed; the counts at the end are enough then.
     let refuse = |name: &str, why: &str| progress.suspend(|| complain(&format!("not imported: {name}: {why}")));
@@ -226,7 +215,7 @@ async fn import(client: &Client, parts: Parts<'_, impl BufRead>, progress: &Prog
     let parts = stream::iter(parts).then(|part| async {
         let part = part?;
         if !part.tasks.is_empty() {
-            raised.get_or_init(|| position::raise_generations(client)).await;
+            raised.get_or_init(|| raise_generations(client)).await;
         }
         with_flows(client, part).await
     });
@@ -237,7 +226,7 @@ async fn import(client: &Client, parts: Parts<'_, impl BufRead>, progress: &Prog
     let parts = parts.map(|part| async {
         let (mut part, flows) = part?;
         ledgers::import_early(client, &part.ledgers).await?;
-        let mut tasks = position::create_tasks(client, &mut part).await?;
+        let mut tasks = requests::create_tasks(client, std::mem::take(&mut part.tasks), runs_overdue).await?;
         ledgers::import(client, std::mem::take(&mut part.ledgers), &mut tasks).await?;
         anyhow::Ok((part, flows, tasks))
     });
@@ -250,24 +239,17 @@ async fn import(client: &Client, parts: Parts<'_, impl BufRead>, progress: &Prog
         tally.has_alerting |= part.named.iter().any(|named| named.kind.word != "calendar");
         tally.has_calendars |= part.named.iter().any(|named| named.kind.word == "calendar");
         for TaskResult { name, result } in tasks {
-            if result
-                .as_ref()
-                .is_err_and(|refused| ScheduleEnd::of_problem(&refused.code, &refused.detail).is_some())
-            {
-                let warning = format!(
-                    "warning: {name} is not imported, because its schedule has ended; runs that were due since the export are not sent"
-                );
-                progress.suspend(|| complain(&warning));
-            } else if let Some(why) = count(&mut tally, &result) {
+            if let Some(why) = count(&mut tally, &result) {
                 refuse(&name, &why);
             }
             progress.inc(1);
         }
-        for (name, loss) in part.losses {
-            if loss == Loss::OtherNextRun {
-                progress.suspend(|| complain(&format!("another next run than in the export: {name}")));
-            }
-            tally.losses.entry(loss).or_insert((0, name)).0 += 1;
+        for name in part.with_unlisted_failures {
+            tally.refused += 1;
+            refuse(&name, "some of its open failures, which the export lacks");
+        }
+        for name in part.with_only_counts {
+            tally.with_only_counts.get_or_insert((0, name)).0 += 1;
         }
         quotas.extend(part.quotas.into_iter().map(|line| (line.namespace.clone(), line)));
         ensure!(
@@ -305,18 +287,17 @@ async fn with_flows(client: &Client, part: Part) -> anyhow::Result<(Part, Vec<(S
     Ok((part, outcomes))
 }
 
-fn in_words(loss: Loss) -> &'static str {
-    match loss {
-        Loss::OpenRuns => {
-            "retries and queued runs that were pending at export time are not imported, nor are running jobs"
-        }
-        Loss::MissedRun => {
-            "recurring runs that were due before the import are skipped; run them with 'xcron task backfill', adding --again unless the task has a period"
-        }
-        Loss::OpenFailures => "open failures are not imported; 'xcron runs --failed' lists them in the old cluster",
-        Loss::OtherNextRun => "the next run is not the exported one; check it with 'xcron task explain'",
-        Loss::DisplacedRun => "a postponed run replaces the next regular run of its schedule",
-        Loss::EndedInPause => "paused tasks whose schedule has ended are not imported",
+/// Raises the `xcron-generation` header of future callbacks above that of any older cluster, so that receivers that
+/// check it do not reject the imported tasks' callbacks as stale. If the node refuses, only a warning is printed,
+/// because a token that is limited to a namespace cannot do this.
+async fn raise_generations(client: &Client) {
+    if let Err(error) = client.raise_generations().await
+        && error.status().is_some()
+    {
+        complain(&format!(
+            "warning: receivers that check xcron-generation may refuse these tasks until an operator calls \
+             POST /v1/cluster/generations:raise ({error})"
+        ));
     }
 }
 
@@ -366,9 +347,14 @@ mod tests {
     const LINE: &str = r#"{"v":1,"task":{"id":"t"},"state":{"life":"pending"}}"#;
 
     async fn import(input: &[u8]) -> anyhow::Result<Tally> {
-        let clock = xcron_runtime::clock::SystemClock::default();
-        let parts = Parts::new(input, Overdue::Skip, &clock);
-        super::import(&Client::new("http://127.0.0.1:1")?, parts, &ProgressBar::hidden()).await
+        let parts = Parts::new(input);
+        super::import(
+            &Client::new("http://127.0.0.1:1")?,
+            parts,
+            false,
+            &ProgressBar::hidden(),
+        )
+        .await
     }
 
     #[test]

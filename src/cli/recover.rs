@@ -40,7 +40,7 @@ pub(super) struct Args {
     /// Skip the confirmation
     #[arg(long)]
     yes: bool,
-    /// Run no tasks until 'xcron cluster resume-runs', so that missing flows and their pauses can be imported first
+    /// Run no tasks until 'xcron cluster resume-runs'; always so if the flows and their pauses are missing
     #[arg(long = "hold-runs")]
     hold_firing: bool,
     #[command(flatten)]
@@ -56,12 +56,16 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let mut directory = Offline::open(&config)?;
-        if args.hold_firing {
+        let survey = directory.survey().await?;
+
+        // The tasks of paused flows would run before those pauses are imported.
+        let holds_runs = args.hold_firing || !survey.holds(GroupId::DIRECTORY);
+        if holds_runs {
             directory.hold_firing();
         }
-        let survey = directory.survey().await?;
+
         let format = args.format;
-        format.text(&(summary(&survey) + &lacks(&survey, args.hold_firing)))?;
+        format.text(&(summary(&survey) + &lacks(&survey)))?;
 
         let mut result = json!({
             "dry_run": args.dry_run,
@@ -85,7 +89,7 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         let cluster = directory.become_sole_voter().await?;
         format.text(&done(cluster, &survey))?;
-        if args.hold_firing {
+        if holds_runs {
             format.text("Runs are on hold until you run 'xcron cluster resume-runs'\n")?;
         }
 
@@ -152,7 +156,7 @@ fn summary(survey: &Survey) -> String {
 }
 
 /// What this node has no replica of, and how to bring it from the data directories of the others.
-fn lacks(survey: &Survey, holds_firing: bool) -> String {
+fn lacks(survey: &Survey) -> String {
     let (missing, has_directory) = (survey.missing(), survey.holds(GroupId::DIRECTORY));
     // A replica that has moved away stays for some seconds, and lacks all that was written since.
     let votes =
@@ -170,19 +174,14 @@ fn lacks(survey: &Survey, holds_firing: bool) -> String {
             "MISSING: all API tokens, flows with their limits and pauses, quotas, and the number of replicas."
                 .to_owned(),
         );
-        if !holds_firing {
-            lines.push(
-                "  Tasks of paused flows run as soon as this node starts, unless you add --hold-runs.".to_owned(),
-            );
-        }
         lines.push(
             "  Tokens cannot be imported. To keep them, recover a node that has them instead; otherwise create new ones.".to_owned(),
         );
     }
-    let all = if has_directory { "" } else { " --all" };
+    let resources = if has_directory { "--tasks-only" } else { "--all" };
     lines.extend([
         "To restore what is missing, start this node, and run this for each other node's data directory that can still be read:".to_owned(),
-        format!("  xcron export --data DIR --only-groups {to_import}{all} | xcron import --overdue run"),
+        format!("  xcron export --data DIR --only-groups {to_import} {resources} | xcron import --overdue run"),
     ]);
     lines.join("\n") + "\n"
 }
@@ -209,10 +208,10 @@ mod tests {
                 ],
                 others: [2].into(),
             };
-            lacks(&survey, false)
+            lacks(&survey)
         };
         assert_eq!(advice(1), "");
-        assert!(advice(2).contains("--only-groups 1 |"), "{}", advice(2));
+        assert!(advice(2).contains("--only-groups 1 --tasks-only |"), "{}", advice(2));
     }
 
     #[test]

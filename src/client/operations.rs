@@ -36,6 +36,13 @@ impl Client {
             .repeat(Repeat::Always)
     }
 
+    /// Creates a task from its line in an export, with its pause and its unfinished runs.
+    pub fn import_task(&self, id: &str, line: impl Into<String>) -> Request<TaskRevision> {
+        self.task(Method::POST, id, "/import")
+            .json(line.into())
+            .repeat(Repeat::Always)
+    }
+
     /// Sets an imported task's next due time, so that its schedule continues where the exported task left off.
     pub fn position_task(&self, id: &str, position: &TaskPosition) -> Request<TaskRevision> {
         self.task(Method::POST, id, "/position")

@@ -32,6 +32,7 @@ mod declared;
 mod failure_ranges;
 pub(crate) mod failures;
 pub(crate) mod fire;
+mod import;
 mod ledger;
 mod lifecycle;
 pub(crate) mod outcomes;
@@ -110,6 +111,7 @@ impl<V: View> Batch<'_, V> {
             Op::Lifecycle(op) => self.apply_lifecycle_op(op),
             Op::Calendar(op) => self.apply_calendar_op(op),
             Op::With(terms, op) => self.apply_with_terms(terms, op),
+            Op::Import(import, create) => self.import(import, create),
             Op::Turn(turn) => {
                 let key = RateLimitSlots::row(self.view.home());
                 let turns: RateLimitSlots = self.row(&key)?.unwrap_or_default();

@@ -114,7 +114,7 @@ pub fn due_attempts(state: &TaskState, rules: &Rules, firing_since_ms: u64, now_
         waits_until_ms: None,
     };
     let clock = Clock {
-        firing_since_ms: firing_since_ms.saturating_sub(state.delay_ms),
+        firing_since_ms: firing_since_ms.max(state.imported_ms).saturating_sub(state.delay_ms),
         now_ms: now_ms.saturating_sub(state.delay_ms),
     };
     let admission = state.admission(None);

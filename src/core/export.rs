@@ -1,27 +1,38 @@
 //! A task as a line of JSON, to move tasks from one cluster to another. `xcron export` and `GET /v1/export` write the lines, and
 //! `xcron import` reads them.
 //!
-//! A line is `{"v":1,"task":{...},"state":{...}}`; `task` is a body for `POST /v1/tasks`. Lines are kept for years: a new field
-//! comes last and may be missing. Any other change needs a new `v`. `export/limits.rs` has the lines of flows and quotas,
-//! `export/alerting.rs` those of channels, alert rules and calendars, and `export/plan.rs` decides what an import makes of a task's line.
+//! A line is `{"v":1,"task":{...},"state":{...}}`; `task` is a body for `POST /v1/tasks`. A task with a past also has
+//! `runs`. Lines are kept for years: a new field comes last and may be missing. Any other change needs a new `v`.
+//!
+//! | Step | File |
+//! |---|---|
+//! | The lines of the resources | `export/limits.rs`, `export/alerting.rs` |
+//! | The content of `runs` | `task/imported.rs` |
+//! | The accepting node reads and validates a line | `export/read.rs` |
+//! | The leader finds the runs that the old cluster may have sent since | `intent/decide/import.rs` |
+//! | Every replica creates the task with its state, in one operation | `apply/import.rs` |
 
 mod alerting;
 mod groups;
 mod limits;
-mod plan;
+mod read;
 mod revivable;
 
 pub use alerting::{NamedLine, SealedChannel, alerting_lines};
 pub use groups::GroupSet;
 pub use limits::{FlowLine, LimitLine, MoveLine, QuotaLine, limit_lines_of};
-pub use plan::{ImportPlan, Loss, Overdue, PlannedTask, plan};
+pub use read::{ImportPlan, ImportRequest};
 pub use revivable::RevivableTask;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
 
 use crate::features::periods::form::exported_ledger;
 use crate::form::show;
+use crate::stored::versioned;
+use crate::task::imported::ExportedRuns;
 use crate::task::{BodyForm, Life, Task, TaskState, Trigger, secret};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::json::Timestamp;
@@ -30,10 +41,14 @@ use xcron_types::text::{escaped_json, is_control};
 use xcron_types::v1::{Progress, Schedule, TaskSpec};
 
 pub const LINE_V1: u32 = 1;
+/// The version byte of a line's `runs`.
+const RUNS_V1: u8 = 1;
+/// The longest line. It fits a task with the largest body, even if every character is escaped.
+pub const LINE_BYTES_MAX: usize = 1 << 20;
 
 /// One line to write.
 #[derive(Debug, Serialize)]
-pub struct Line<'a> {
+struct Line<'a> {
     v: u32,
     /// `namespace` is left out if it is `default`.
     task: TaskSpec,
@@ -43,6 +58,9 @@ pub struct Line<'a> {
     body: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     original: Option<OriginalLine>,
+    /// The [`ExportedRuns`] in their stored encoding, as Base64.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    runs: Option<String>,
 }
 
 /// The schedule as its client wrote it, and how far it has come. `task` has both in one, for clusters that know no progress. But a
@@ -81,6 +99,12 @@ struct StateLine<'a> {
     restarts_since: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     open_failures: Option<u64>,
+    /// The run of a one-shot was due, and had no result yet.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    overdue: bool,
+    /// The open failures that `runs` lacks, because they are stored outside the task's state.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unlisted_failures: Option<u64>,
 }
 
 /// The next due time of a periodic task, if a client has moved it.
@@ -111,6 +135,7 @@ pub struct ReadLine<'a> {
     pub body: Option<String>,
     #[serde(borrow, default)]
     pub original: Option<&'a RawValue>,
+    pub runs: Option<String>,
 }
 
 impl<'a> ReadLine<'a> {
@@ -131,24 +156,40 @@ pub struct ReadState<'a> {
     /// The body of `POST /v1/tasks/{id}/touch`, if a client has moved the next due time of a periodic task.
     #[serde(borrow, default)]
     pub touched: Option<&'a RawValue>,
-    pub next_due_at: Option<String>,
-    pub moved_from: Option<String>,
+    #[serde(default)]
+    pub revision: u32,
+    pub created_at: Option<Timestamp>,
+    pub next_due_at: Option<Timestamp>,
+    pub moved_from: Option<Timestamp>,
     #[serde(default)]
     pub open_runs: usize,
     #[serde(default)]
     pub retrying: bool,
-    pub restarts_since: Option<String>,
+    pub restarts_since: Option<Timestamp>,
     #[serde(default)]
     pub open_failures: u64,
+    #[serde(default)]
+    pub overdue: bool,
+    #[serde(default)]
+    pub unlisted_failures: u64,
 }
 
-/// Whether an export contains tasks in this state: finished ones only if they are asked for, deleted ones never.
-pub fn is_exported(life: Life, finished: bool) -> bool {
-    life == Life::Pending || (finished && life == Life::Finished)
+/// Whether an export contains the task. Most finished tasks must be asked for.
+pub fn is_exported(task: &Task, state: &TaskState, with_finished: bool) -> bool {
+    // The owner of a finished schedule would create it again, and so repeat its runs.
+    let is_declared = task.definition.owner.is_some() && task.definition.schedule.is_periodic();
+    match state.life {
+        Life::Pending => true,
+        Life::Finished => with_finished || state.has_failures() || state.ledger.is_some() || is_declared,
+        Life::Deleted => false,
+    }
 }
 
 /// The line of a task. Fails if the callback's body is not JSON, which the API never accepts.
-pub fn line<'a>(task: &'a Task, state: &'a TaskState) -> Result<Line<'a>, serde_json::Error> {
+///
+/// `known_at_ms` is the time at which `state` is known to be the truth. The state in a backup or on a stopped node has
+/// none, because its overdue timers may have been sent or deleted since.
+fn line<'a>(task: &'a Task, state: &'a TaskState, known_at_ms: Option<u64>) -> Result<Line<'a>, serde_json::Error> {
     let paused = state.pause.as_ref().map(|pause| PausedLine {
         until: pause.until_ms.map(rfc3339_ms),
         note: &pause.note,
@@ -214,10 +255,20 @@ pub fn line<'a>(task: &'a Task, state: &'a TaskState) -> Result<Line<'a>, serde_
             retrying: retry.is_some(),
             restarts_since: state.lifecycle.series_since_ms(state.next_due_ms).map(rfc3339_ms),
             open_failures: Some(state.open_failures()).filter(|count| *count > 0),
+            overdue: !is_periodic && state.next_due_ms.is_some() && state.next_due_ms <= known_at_ms,
+            unlisted_failures: Some(state.failure_ranges.paged_runs()).filter(|count| *count > 0),
         },
         body: body.filter(|body| stored.callback.form == BodyForm::Json && body.contains(is_control)),
         original,
+        runs: encoded_runs(state),
     })
+}
+
+/// `None` if the task has no past, like most timers.
+fn encoded_runs(state: &TaskState) -> Option<String> {
+    let runs = ExportedRuns::of(state);
+    let has_past = state.revision > 1 || runs != ExportedRuns::default();
+    has_past.then(|| STANDARD.encode(versioned(RUNS_V1, &runs)))
 }
 
 /// `None` if the schedule that goes on says all that there is to know.
@@ -260,8 +311,8 @@ fn go_on(schedule: &mut Schedule, created_ms: u64, begun: u64) {
 }
 
 /// The [`line()`] of a task as exactly one line of text, with its end.
-pub fn text(task: &Task, state: &TaskState) -> Result<String, serde_json::Error> {
-    Ok(escaped_json(&serde_json::to_string(&line(task, state)?)?) + "\n")
+pub fn text(task: &Task, state: &TaskState, known_at_ms: Option<u64>) -> Result<String, serde_json::Error> {
+    Ok(escaped_json(&serde_json::to_string(&line(task, state, known_at_ms)?)?) + "\n")
 }
 
 /// The line of a retired ledger, with its end. It has the form of a finished task.
@@ -292,7 +343,7 @@ mod tests {
         task.definition.callback.body = br#"{"n": 1.0}"#.to_vec();
         task.created_ms = 1_772_323_230_456;
         let state = TaskState::new(1_893_456_000_001, Target([0; 16]));
-        let text = serde_json::to_string(&line(&task, &state).expect("JSON")).expect("it encodes");
+        let text = serde_json::to_string(&line(&task, &state, None).expect("JSON")).expect("it encodes");
         assert_eq!(
             text,
             r#"{"v":1,"task":{"id":"t-1","schedule":{"at":"2030-01-01T00:00:00.001Z"},"callback":{"url":"http://h/","body":{"n": 1.0}},"delivery":"at_least_once"},"state":{"life":"pending","revision":1,"created_at":"2026-03-01T00:00:30.456Z","next_due_at":"2030-01-01T00:00:00.001Z","delivered":0,"failed":0,"skipped":0}}"#
@@ -312,7 +363,7 @@ mod tests {
             until_ms: Some(1_893_456_000_000),
             note: "later".to_owned(),
         });
-        let text = serde_json::to_string(&line(&task, &state).expect("JSON")).expect("it encodes");
+        let text = serde_json::to_string(&line(&task, &state, None).expect("JSON")).expect("it encodes");
         let read: ReadLine<'_> = serde_json::from_str(&text).expect("it is read back");
         assert!(read.task.get().contains(r#""timeout":"2500ms""#), "{text}");
         let paused = read.state.paused.map(RawValue::get);
@@ -326,7 +377,7 @@ mod tests {
         state.is_touched = true;
         let text = |definition: Definition| {
             let task = task("t", definition);
-            serde_json::to_string(&line(&task, &state).expect("JSON")).expect("it encodes")
+            serde_json::to_string(&line(&task, &state, None).expect("JSON")).expect("it encodes")
         };
         let moved = r#"{"at":"2031-01-01T00:00:00.000Z"}"#;
         let one_shot = text(once(1_893_456_000_001, "http://h/"));
@@ -359,7 +410,8 @@ mod tests {
         task.definition.bounds.runs_max = 14;
         let mut state = TaskState::new(1_894_060_800_000, Target([0; 16]));
         state.begun = 4;
-        let text = |state: &TaskState| serde_json::to_string(&line(&task, state).expect("JSON")).expect("it encodes");
+        let text =
+            |state: &TaskState| serde_json::to_string(&line(&task, state, None).expect("JSON")).expect("it encodes");
         let schedule = r#""schedule":{"every":"7d","anchor":"2030-01-01T00:00:00.000Z","max_runs":10}"#;
         assert!(text(&state).contains(schedule), "{}", text(&state));
         (state.begun, state.next_due_ms) = (14, None);
@@ -374,7 +426,9 @@ mod tests {
             (Life::Finished, true, true),
             (Life::Deleted, true, false),
         ] {
-            assert_eq!(is_exported(life, asked), is_in);
+            let mut state = TaskState::new(1, Target([0; 16]));
+            state.life = life;
+            assert_eq!(is_exported(&task("t", once(1, "http://h/")), &state, asked), is_in);
         }
     }
 }

@@ -17,6 +17,7 @@ use crate::features::periods::packed::PackedLedger;
 use crate::features::periods::rule::PeriodRule;
 use crate::stored::as_record;
 use crate::task::Definition;
+use crate::task::imported::ImportedState;
 use crate::task::lifecycle::CheckedDelete;
 use xcron_types::failures::OpenRuns;
 use xcron_types::id::{FireId, TaskId};
@@ -93,13 +94,15 @@ pub enum Intent {
     Undelete(#[serde(with = "as_record")] Definition, CheckedDelete),
     /// A patch that may give a new run to a one-shot that has been sent.
     Restarting(Box<Intent>),
+    /// A [`Self::Create`] of an exported task, which continues with its state.
+    Import(Box<Intent>, Box<ImportTerms>),
 }
 
 impl Intent {
-    /// The intent without its options: a choice for open runs, and a restart.
+    /// The intent without its options: a choice for open runs, a restart, and an imported state.
     pub fn bare(&self) -> &Self {
         match self {
-            Self::WithOpenRuns(intent, _) | Self::Restarting(intent) => intent.bare(),
+            Self::WithOpenRuns(intent, _) | Self::Restarting(intent) | Self::Import(intent, _) => intent.bare(),
             intent => intent,
         }
     }
@@ -129,6 +132,18 @@ impl Intent {
             _ => None,
         }
     }
+}
+
+/// An exported task's state, and what is known about its overdue runs. Sent between nodes: frozen.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ImportTerms {
+    pub(crate) state: ImportedState,
+    /// Whether the run of a one-shot was due and unfinished at the export already.
+    pub(crate) was_overdue: bool,
+    /// Whether the export lacks the ids of the runs, so that a receiver could not recognise a repeated one.
+    pub(crate) has_unknown_ids: bool,
+    /// Whether the client wants the runs sent that the old cluster may have sent since the export.
+    pub(crate) runs_overdue: bool,
 }
 
 /// What a `PUT` does besides setting the definition. Sent between nodes: frozen.

@@ -13,6 +13,7 @@ pub mod alert;
 pub mod calendar;
 mod entry;
 mod fire;
+mod import;
 pub mod job;
 pub mod ledger;
 mod lifecycle;
@@ -23,6 +24,7 @@ mod write;
 
 pub use entry::{EncodedOps, decode, join};
 pub use fire::{AttemptResult, Claim, FireRef, Reschedule, Settle, Skipped};
+pub use import::Import;
 pub(crate) use lifecycle::Continuation;
 pub use lifecycle::{LifecycleOp, Rearm, Start, Undelete};
 pub use write::{
@@ -110,6 +112,8 @@ pub enum Op<'a> {
     ChangeSchedule(#[serde(borrow)] Replace<'a>, Box<tracking::ScheduleChange>),
     Period(Box<period::PeriodOp>),
     Ledger(Box<ledger::LedgerOp>),
+    /// An operation that creates a task, with the state that the task has in an export.
+    Import(Box<Import>, #[serde(borrow)] Box<Op<'a>>),
 }
 
 impl<'a> Op<'a> {
@@ -117,6 +121,7 @@ impl<'a> Op<'a> {
     pub fn bare(&self) -> &Self {
         match self {
             Self::With(_, op) => op,
+            Self::Import(_, create) => create.bare(),
             op => op,
         }
     }
@@ -130,7 +135,7 @@ impl<'a> Op<'a> {
             }
             Self::Amend(amend) => Some(&amend.task),
             Self::Lifecycle(op) => op.task(),
-            Self::With(_, op) => op.task(),
+            Self::With(_, op) | Self::Import(_, op) => op.task(),
             _ => None,
         }
     }
@@ -144,7 +149,7 @@ impl<'a> Op<'a> {
             }
             Self::Amend(amend) => Some(&mut amend.task),
             Self::Lifecycle(op) => op.task_mut(),
-            Self::With(_, op) => op.task_mut(),
+            Self::With(_, op) | Self::Import(_, op) => op.task_mut(),
             _ => None,
         }
     }
@@ -164,6 +169,7 @@ impl<'a> Op<'a> {
             Self::Tracking(op) => op.ends_fires_of(),
             Self::Lifecycle(op) => op.ends_fires_of(),
             Self::With(_, op) => op.ends_fires_of(),
+            Self::Import(import, _) => Some(import.key),
             Self::Period(op) => Some(op.key),
             Self::Ledger(op) => op.key,
             Self::Resume(resume) => Some(resume.key),

@@ -15,6 +15,7 @@ mod fixing;
 mod handling;
 mod health;
 mod history;
+pub mod imported;
 pub mod job;
 pub mod lifecycle;
 mod outcome;

@@ -198,3 +198,4 @@ class World(ExitStack):
             node.start()
         for node in self.nodes:
             node.wait_until_ready()
+        self.cli("cluster", "resume-runs", "--api", self.nodes[0].url)

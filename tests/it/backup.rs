@@ -124,6 +124,7 @@ async fn a_backup_becomes_a_cluster_of_another_shape() {
         digest,
     );
     let mut client = cluster.client(2);
+    call(&mut client, Method::POST, "/v1/cluster/resume-firing", json!({})).await;
     assert_eq!(shown(&mut client).await, before);
     call(&mut client, Method::POST, "/v1/tasks/t0/run", json!({})).await;
     let arrivals = sink.wait_for("t0", 41).await;

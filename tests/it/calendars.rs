@@ -202,8 +202,7 @@ async fn an_export_and_a_backup_carry_calendars() {
     let (mut client, api) = (with_clearing(&old).await, format!("--api {}", old.address()));
     let wanted = get(&mut client, "/v1/tasks/clearing").await;
     let (file, backup) = (places[0].path("export"), places[0].path("backup"));
-    ends(&format!("export {api}"), 0, "calendars (1)");
-    fs::write(&file, ends(&format!("export --all {api}"), 0, "calendar")).expect("writable");
+    fs::write(&file, ends(&format!("export {api}"), 0, "calendar")).expect("writable");
     for _ in 0..2 {
         ends(
             &format!("import {} --api {}", file.display(), new.address()),

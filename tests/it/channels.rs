@@ -205,12 +205,9 @@ async fn secrets_are_only_in_an_export_which_an_import_restores() {
         seen += &get(&mut client, path).await;
     }
     assert!(seen.contains("putChannel") && !(seen + &node.stderr()).contains("hush"));
-    assert_eq!(
-        on(&node, "export", 0, "not exported: channels (1) and alert rules (1)"),
-        ""
-    );
+    assert_eq!(on(&node, "export --tasks-only", 0, ""), "");
     assert_eq!(on(&node, "export --all --namespace b", 0, ""), "");
-    let lines = on(&node, "export --all --namespace a", 0, "hush-the-secret");
+    let lines = on(&node, "export --namespace a", 0, "hush-the-secret");
     node.terminate().await;
     let is_stored = |text| {
         Command::new("grep")

@@ -144,7 +144,7 @@ for_each_release! {
 async fn compressed_tables_are_read(fixture: Fixture) {
     fixture.unpack("compressed");
     let node = &fixture.start().await[0];
-    let exported = usage::by_name(&usage::command(&fixture, node, "export"));
+    let exported = usage::by_name(&usage::command(&fixture, node, "export --tasks-only"));
     assert_eq!(exported.len(), 1_350);
     for order in (0..1_500).filter(|order| order % 10 != 0) {
         let name = format!(r#"task null "order-{order}""#);
@@ -163,11 +163,12 @@ async fn compressed_tables_are_read(fixture: Fixture) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_of_0742030_is_restored() {
-    let Some(fixture) = Fixture::new("a_backup_of_0742030_is_restored", "0742030/one-clean") else {
+    let Some(mut fixture) = Fixture::new("a_backup_of_0742030_is_restored", "0742030/one-clean") else {
         return;
     };
     fixture.restore("backup");
-    fixture.is_answered_by(&fixture.start().await[0]).await;
+    let node = fixture.start_restored().await;
+    fixture.is_answered_by(&node).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -53,8 +53,6 @@ pub struct LedgerEntry {
 pub struct Ledger {
     /// The due times that must be accounted for.
     pub owed_ms: Range<u64>,
-    /// Tasks and due times of which an import has said that it does not carry them over.
-    pub left_behind: Vec<(String, Range<u64>)>,
     /// Tasks, and when a change of their schedule was on its way.
     pub rescheduled: Vec<(String, Range<u64>)>,
     /// The times that a restore has undone.

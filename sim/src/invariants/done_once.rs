@@ -104,10 +104,6 @@ impl DueTime<'_> {
             .any(|(task, ms)| task == self.task && ms.contains(&self.due_ms));
         ledger.owed_ms.contains(&self.due_ms)
             && (self.due_ms.is_multiple_of(PERIOD_MS) || !is_raced && self.attempts().any(is_kept))
-            && !ledger
-                .left_behind
-                .iter()
-                .any(|(task, dues)| task == self.task && dues.contains(&self.due_ms))
     }
 
     fn forgotten(&self) -> Option<String> {

@@ -7,6 +7,7 @@ use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 
 use crate::complain;
+use crate::exit::{CliError, Exit};
 use crate::online::Api;
 use crate::output::yaml;
 use crate::resource::{self, NO_LIMITS};
@@ -14,16 +15,27 @@ use xcron_client::Client;
 use xcron_core::directory::resource::{RESOURCES, ResourceKind};
 use xcron_core::task::{HIDDEN, secret};
 use xcron_types::tasks::Filter;
-use xcron_types::v1::{StatusFilter, TaskSpec};
+use xcron_types::v1::{PauseRequest, StatusFilter, TaskInfo, TaskSpec, TaskStatus};
 
 /// Maximum number of tasks in a YAML export, because `xcron apply` reads the whole file into memory.
 const TASKS_MAX: usize = 100_000;
 
 /// Writes the namespace's resources and pending tasks as a YAML file for `xcron apply`. With `owner`, only that owner's
-/// tasks are included.
-pub(crate) async fn write(api: &Api, owner: Option<&str>, out: &mut impl Write) -> anyhow::Result<()> {
+/// tasks are included. Fails if the file would lack something, unless `is_definitions_only` allows that.
+pub(crate) async fn write(
+    api: &Api,
+    owner: Option<&str>,
+    is_definitions_only: bool,
+    out: &mut impl Write,
+) -> anyhow::Result<()> {
     let client = api.auxiliary_client();
-    let (tasks, omitted_count) = fetch_exportable_tasks(client, owner).await?;
+    if !is_definitions_only {
+        let flows = client.list_flows().await?.flows;
+        if let Some(flow) = flows.iter().find(|flow| flow.paused.is_some()) {
+            return Err(cannot_hold(&format!("the pause of flow {}", flow.name)));
+        }
+    }
+    let tasks = fetch_exportable_tasks(client, owner, is_definitions_only).await?;
 
     // Assemble the document as JSON text, with one member for each kind, such as `"calendars":[...]`. A
     // `serde_json::Value` could reorder fields and change the digits of numbers.
@@ -40,7 +52,7 @@ pub(crate) async fn write(api: &Api, owner: Option<&str>, out: &mut impl Write) 
     let yaml = to_yaml_escaping_variables(&document)?;
     out.write_all(yaml.as_bytes())?;
 
-    print_export_notes(&yaml, omitted_count);
+    print_export_notes(&yaml);
     Ok(())
 }
 
@@ -71,15 +83,8 @@ async fn fetch_resources_as_json(client: &Client, kind: &ResourceKind) -> anyhow
     Ok(to_raw_value(&objects_with_name_field("name", named)?)?)
 }
 
-/// Prints notes on the exported YAML `text`: how many tasks it omits, that it may reveal secrets, and how to handle the
-/// secrets that it masks.
-fn print_export_notes(text: &str, omitted_count: u64) {
-    // `after` schedules a task relative to the moment of its creation, which a file cannot express.
-    if omitted_count > 0 {
-        complain(&format!(
-            "not exported: tasks with `after` ({omitted_count}), which a file cannot hold"
-        ));
-    }
+/// Prints notes on the exported YAML `text`: that it may reveal secrets, and how to handle the secrets that it masks.
+fn print_export_notes(text: &str) {
     complain(
         "note: bodies, and headers and URL parameters that are not known as secret, are written as stored: check them before you commit",
     );
@@ -92,21 +97,50 @@ fn print_export_notes(text: &str, omitted_count: u64) {
     }
 }
 
-/// Returns the pending tasks sorted by id, and the number of tasks left out because they use `schedule.after`, which
-/// the files of `xcron apply` do not allow.
+fn cannot_hold(what: &str) -> anyhow::Error {
+    CliError::new(Exit::Conflict, format!("a file for 'xcron apply' cannot hold {what}"))
+        .next("export without --as to keep everything, or add --definitions-only to leave such things out")
+        .into()
+}
+
+/// Names something of the task that its definition in a file would not bring to another cluster.
+fn state_beyond_definition(task: &TaskInfo) -> Option<&'static str> {
+    let schedule = &task.definition.schedule;
+    let is_waiting = !task.queued.is_empty() || !task.retrying.is_empty();
+    let is_under_way = task.claimed.is_some() || !task.running.is_empty();
+    let has_had_runs = task.counts.delivered + task.counts.failed > 0;
+
+    if task.unfinished.open_failures > 0 {
+        Some("open failures")
+    } else if task.status == TaskStatus::Finished {
+        None
+    } else if is_waiting || is_under_way || task.unfinished.overdue > 0 {
+        Some("unfinished runs")
+    } else if schedule.after.is_some() {
+        Some("countdown (`after`)")
+    } else if schedule.max_runs.is_some() && has_had_runs {
+        Some("progress towards `max_runs`")
+    } else {
+        None
+    }
+}
+
+/// Returns the pending tasks sorted by id, without those that use `schedule.after`, which `xcron apply` does not allow.
 async fn fetch_exportable_tasks(
     client: &Client,
     owner: Option<&str>,
-) -> anyhow::Result<(Vec<(String, TaskSpec)>, u64)> {
+    is_definitions_only: bool,
+) -> anyhow::Result<Vec<(String, TaskSpec)>> {
+    // A finished task may have open failures.
+    let status = is_definitions_only.then_some(StatusFilter::Pending);
     let filter = Filter {
-        status: Some(StatusFilter::Pending),
+        status,
         owner: owner.map(str::to_owned),
         ..Filter::default()
     };
     let mut pages = client.tasks().list().query(&filter).page_size(1_000).pages();
 
     let mut tasks = Vec::new();
-    let mut omitted_count = 0;
     while let Some(page) = pages.try_next().await? {
         // `incomplete` lists the Raft groups whose tasks are missing from this page.
         anyhow::ensure!(
@@ -115,10 +149,11 @@ async fn fetch_exportable_tasks(
         );
 
         for task in page.value.tasks {
-            if task.definition.schedule.after.is_some() {
-                omitted_count += 1;
-            } else {
-                tasks.push((task.id, prepare_for_export(task.definition)));
+            if !is_definitions_only && let Some(state) = state_beyond_definition(&task) {
+                return Err(cannot_hold(&format!("the {state} of task {}", task.id)));
+            }
+            if task.status != TaskStatus::Finished && task.definition.schedule.after.is_none() {
+                tasks.push((task.id.clone(), prepare_for_export(task)));
             }
         }
         anyhow::ensure!(
@@ -128,11 +163,20 @@ async fn fetch_exportable_tasks(
     }
 
     tasks.sort_by(|(left, _), (right, _)| left.cmp(right));
-    Ok((tasks, omitted_count))
+    Ok(tasks)
 }
 
-/// Masks the secrets in a definition's URLs, and removes its owner, which comes from `--owner`.
-fn prepare_for_export(mut definition: TaskSpec) -> TaskSpec {
+/// The task's definition with its pause, with masked secrets in its URLs, and without its owner, which comes from
+/// `--owner`.
+fn prepare_for_export(task: TaskInfo) -> TaskSpec {
+    let mut definition = task.definition;
+    if let Some(pause) = task.paused {
+        let mut request = PauseRequest::default();
+        request.until = pause.until;
+        request.note = Some(pause.note).filter(|note| !note.is_empty());
+        definition = definition.with_pause(&request);
+    }
+
     let callback = &mut definition.callback;
     let result_url = callback.on_result.iter_mut().map(|on_result| &mut on_result.url);
     for url in result_url.chain([&mut callback.url]) {

@@ -29,10 +29,7 @@ const RESTORED: &str = "\
 The directory has the same digest, and is the only node of a new cluster.
   next: stop the old cluster, or both will run the tasks. Start this node with the old secret, and the others with empty directories and --join.
 ";
-const FIRES: &str = "        Tasks that were due since the backup run then, even if they have already run.\n        Periods wait until you retry or resolve them.\n";
 const HELD: &str = "        Runs are on hold until you run 'xcron cluster resume-runs'.\n";
-const DELETED_TASKS_WARNING: &str = "warning: tasks that were deleted after the backup, such as the timers of paid orders, run as soon as this node starts. \
-    To review them first, empty the directory and restore with --hold-runs";
 const REVIEW: &str = "        Tasks that were deleted after the backup are back: 'xcron cluster resume-runs --dry-run' lists what is overdue.\n";
 const EXACT: &str = "        The old cluster was frozen, so nothing is lost or repeated. If it has run since, restore again with --ran-since.\n";
 const STOP_OLD_CLUSTER_ADVICE: &str = "  next: stop the old cluster, or both will run the tasks.\n";
@@ -131,7 +128,8 @@ impl Restore {
 
     /// Restores the backup at `location` into the empty data directory `data`, and prints the result.
     ///
-    /// With `hold_firing` (the flag `--hold-runs`), the new cluster runs no tasks until the operator resumes them.
+    /// The new cluster runs no tasks until the operator resumes them, unless the backup is of a frozen cluster and
+    /// `hold_firing` (the flag `--hold-runs`) is not set.
     pub(super) async fn restore_into_directory(
         &self,
         location: &str,
@@ -148,12 +146,12 @@ impl Restore {
         let groups = self.group_count(&backup)?;
 
         let config = Config { data, groups, ..config };
-        // Runs also start paused after a trial restore (`--rehearsal`), with `--until`, and for a continuous backup.
-        let pauses_runs =
+        // Only an exact restore can start without a hold, and not in these cases.
+        let always_holds =
             hold_firing || self.rehearsal || self.point_in_time.is_given() || backup.is_continuous_backup();
         let mut restoring = Restoring::begin(&config)?;
         restoring.set_provenance(provenance);
-        if pauses_runs {
+        if always_holds {
             restoring.hold_firing();
         }
 
@@ -167,10 +165,7 @@ impl Restore {
         let inventory = totals.finish()?;
         restoring.finish(inventory).await.with_context(failure_context)?;
 
-        // Tasks that were deleted after the backup are back, and would run as soon as the node starts.
-        if !pauses_runs && !is_exact {
-            complain(DELETED_TASKS_WARNING);
-        }
+        let pauses_runs = always_holds || !is_exact;
         format.text(&self.report(groups, &backup, &[RESTORED, &advice(pauses_runs, is_exact)]))?;
 
         let mut result = describe(&backup.manifest, location);
@@ -302,9 +297,8 @@ async fn check_node_has_no_cluster(api: &Api) -> anyhow::Result<()> {
 fn advice(pauses_runs: bool, is_exact: bool) -> String {
     match (pauses_runs, is_exact) {
         (true, true) => [HELD, EXACT],
-        (true, false) => [HELD, REVIEW],
         (false, true) => [EXACT, ""],
-        (false, false) => [FIRES, ""],
+        (_, false) => [HELD, REVIEW],
     }
     .concat()
 }

@@ -124,5 +124,5 @@ fn write_task(TaskView { task, state }: TaskView, keys: &HeaderKeys, out: &mut i
         "the headers of task {} are encrypted; pass their key with --header-key-file",
         task.id
     );
-    Ok(out.write_all(text(&task, &state)?.as_bytes())?)
+    Ok(out.write_all(text(&task, &state, None)?.as_bytes())?)
 }

@@ -4,11 +4,8 @@ use std::io::{BufRead, Read};
 
 use anyhow::{Context, bail};
 
-use xcron_core::export::{LINE_V1, LimitLine};
+use xcron_core::export::{LINE_BYTES_MAX, LINE_V1, LimitLine};
 use xcron_types::text_file::{BYTE_ORDER_MARK, NotText};
-
-/// Maximum length of an exported record. It fits a task with the largest body, even if every character is escaped.
-const RECORD_BYTES_MAX: usize = 1 << 20;
 
 /// The top level of an exported record: its version, and the setting that it holds, if any. A task stays unparsed.
 type Envelope = LimitLine;
@@ -82,11 +79,11 @@ impl<R: BufRead> Lines<R> {
         self.line_number += 1;
 
         // One byte past the limit is enough to detect an overlong record.
-        let bytes_allowed = (RECORD_BYTES_MAX + 1 - record.len()) as u64;
+        let bytes_allowed = (LINE_BYTES_MAX + 1 - record.len()) as u64;
         let bytes_read = self.input.by_ref().take(bytes_allowed).read_until(b'\n', record)?;
-        if record.len() > RECORD_BYTES_MAX {
+        if record.len() > LINE_BYTES_MAX {
             bail!(
-                "line {} is longer than {RECORD_BYTES_MAX} bytes: is it an export?",
+                "line {} is longer than {LINE_BYTES_MAX} bytes: is it an export?",
                 self.line_number
             );
         }

@@ -7,9 +7,9 @@ use anyhow::Context;
 use crate::import::ledgers::NamedLedger;
 use crate::import::lines::{Line, Lines, invalid};
 use crate::import::named::Named;
+use crate::import::requests::TaskLine;
 use xcron_core::directory::resource::RESOURCES;
-use xcron_core::export::{FlowLine, Loss, MoveLine, NamedLine, Overdue, PlannedTask, QuotaLine, ReadLine, plan};
-use xcron_runtime::clock::Clock;
+use xcron_core::export::{FlowLine, ImportPlan, MoveLine, NamedLine, QuotaLine, ReadLine};
 use xcron_types::json::{JsonMembers, RawJson};
 
 /// Most lines and bytes of one part.
@@ -17,10 +17,8 @@ const LINES_MAX: usize = 1_000;
 const BYTES_MAX: usize = 1 << 20;
 
 /// The parts of the input. After an invalid line nothing follows.
-pub(super) struct Parts<'a, R> {
+pub(super) struct Parts<R> {
     lines: Lines<R>,
-    overdue: Overdue,
-    clock: &'a dyn Clock,
     /// The error behind the part that was returned last.
     error: Option<anyhow::Error>,
     is_over: bool,
@@ -33,20 +31,20 @@ pub(super) struct Part {
     pub(super) quotas: Vec<QuotaLine>,
     pub(super) moves: Vec<MoveLine>,
     pub(super) named: Vec<Named>,
-    /// Each with its name for messages.
-    pub(super) tasks: Vec<(String, PlannedTask)>,
-    pub(super) losses: Vec<(String, Loss)>,
+    pub(super) tasks: Vec<TaskLine>,
+    /// The names of the tasks whose lines only count their unfinished runs and open failures.
+    pub(super) with_only_counts: Vec<String>,
+    /// The names of the tasks whose lines lack some of their open failures.
+    pub(super) with_unlisted_failures: Vec<String>,
     pub(super) ledgers: Vec<NamedLedger>,
     lines: usize,
     bytes: usize,
 }
 
-impl<'a, R: BufRead> Parts<'a, R> {
-    pub(super) fn new(input: R, overdue: Overdue, clock: &'a dyn Clock) -> Self {
+impl<R: BufRead> Parts<R> {
+    pub(super) fn new(input: R) -> Self {
         Self {
             lines: Lines::new(input),
-            overdue,
-            clock,
             error: None,
             is_over: false,
         }
@@ -61,23 +59,30 @@ impl<'a, R: BufRead> Parts<'a, R> {
         let is_line = || invalid(number);
         if is_task {
             let line = ReadLine::from_json(&text).with_context(is_line)?;
-            if !["pending", "finished"].contains(&line.state.life.as_str()) {
+            if !line.state.has_known_life() {
                 return Err(anyhow::anyhow!("`state.life` must be pending or finished").context(is_line()));
             }
-            let plan = plan(&line, self.overdue, self.clock.wall_ms()).with_context(is_line)?;
-            part.losses
-                .extend(plan.losses.iter().map(|loss| (plan.name.clone(), *loss)));
+            let plan = ImportPlan::of(&line).with_context(is_line)?;
+            if plan.has_only_counts {
+                part.with_only_counts.push(plan.name());
+            }
+            if line.state.unlisted_failures > 0 {
+                part.with_unlisted_failures.push(plan.name());
+            }
             if line.task.get().contains(r#""ledger""#)
                 && JsonMembers::parse(line.task.get().as_bytes())?.get("ledger").is_some()
             {
                 let ledger = serde_json::from_str(line.task.get()).with_context(is_line)?;
                 part.ledgers.push(NamedLedger {
-                    task_name: plan.name.clone(),
+                    task_name: plan.name(),
                     ledger,
-                    has_task: plan.task.is_some(),
+                    has_task: plan.is_imported,
                 });
             }
-            part.tasks.extend(plan.task.map(|task| (plan.name, task)));
+            if plan.is_imported {
+                let text = str::from_utf8(&text).with_context(is_line)?.to_owned();
+                part.tasks.push(TaskLine { plan, text });
+            }
         } else {
             let members = JsonMembers::parse(&text)?;
             let owner: Option<String> =
@@ -100,7 +105,7 @@ impl<'a, R: BufRead> Parts<'a, R> {
     }
 }
 
-impl<R: BufRead> Iterator for Parts<'_, R> {
+impl<R: BufRead> Iterator for Parts<R> {
     type Item = anyhow::Result<Part>;
 
     fn next(&mut self) -> Option<anyhow::Result<Part>> {
@@ -121,14 +126,13 @@ impl<R: BufRead> Iterator for Parts<'_, R> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use xcron_runtime::clock::SystemClock;
 
     fn line(id: &str, state: &str) -> String {
         format!("{{\"v\":1,\"task\":{{\"id\":\"{id}\"}},\"state\":{{\"life\":{state}}}}}\n")
     }
 
     fn parts(text: &[u8]) -> Vec<anyhow::Result<Part>> {
-        Parts::new(text, Overdue::Skip, &SystemClock::default()).collect()
+        Parts::new(text).collect()
     }
 
     #[test]
@@ -137,20 +141,13 @@ mod tests {
             .map(|n| line(&n.to_string(), r#""pending""#))
             .collect();
         text += &line("over", r#""finished""#);
-        text += &line(
-            "held",
-            r#""pending","paused":{"note":"n"},"touched":{"at":"1970-01-01T00:00:01Z"}"#,
-        );
+        text += &line("held", r#""pending","paused":{"note":"n"}"#);
         text += "{\n";
         text += &line("behind", r#""pending""#);
         let mut parts = parts(text.as_bytes()).into_iter();
         let sizes = [(); 2].map(|()| parts.next().expect("a part").expect("valid").tasks);
         assert_eq!(sizes.each_ref().map(Vec::len), [LINES_MAX, 3]);
-        let (_, held) = &sizes[1][2];
-        assert_eq!(
-            (&held.touches[..], held.pause.as_deref()),
-            (&[1_000][..], Some(r#"{"note":"n"}"#))
-        );
+        assert_eq!(sizes[1][2].plan.id, "held");
         let error = parts.next().expect("an error").expect_err("no line").to_string();
         assert!(
             error.starts_with(&format!("line {} is not valid", LINES_MAX + 5)),
@@ -164,7 +161,8 @@ mod tests {
         let task = "{\"id\":\"a\",\"callback\":{\"body\":{\n \"a\": {\"b\":{}}\n\n}}}";
         let text = line("a", r#""pending""#).replace(r#"{"id":"a"}"#, task) + &line("b", r#""pending""#);
         let tasks = parts(text.as_bytes()).remove(0).expect("valid").tasks;
-        assert_eq!((tasks.len(), tasks[0].1.definition.as_str()), (2, task));
+        assert_eq!(tasks.len(), 2);
+        assert!(tasks[0].text.contains(task), "{}", tasks[0].text);
     }
 
     #[test]
@@ -178,7 +176,10 @@ mod tests {
     #[test]
     fn a_file_that_was_saved_on_windows_is_read() {
         let clean = line("a", r#""pending""#) + &line("b", r#""pending""#);
-        let tasks = |text: &str| parts(text.as_bytes()).remove(0).expect("valid").tasks;
+        let tasks = |text: &str| -> Vec<ImportPlan> {
+            let part = parts(text.as_bytes()).remove(0).expect("valid");
+            part.tasks.into_iter().map(|task| task.plan).collect()
+        };
         let saved = format!("\u{feff}{}", clean.replace('\n', "\r\n\r\n").trim_end());
         assert_eq!(tasks(&saved), tasks(&clean));
     }

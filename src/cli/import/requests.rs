@@ -1,31 +1,36 @@
-//! Creates the tasks of a part: most with one request, and those that must be paused or touched one by one.
+//! Creates the tasks of a part: plain timers in batches, and all others one by one with their state.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
-use futures_util::{StreamExt, stream};
-use serde::Deserialize;
+use futures_util::{StreamExt, TryStreamExt, stream};
 
 use xcron_client::{Client, Error, Request};
-use xcron_core::export::PlannedTask;
-use xcron_types::json::merge::merge;
-use xcron_types::json::{Duration as Interval, Timestamp};
-use xcron_types::limits::{BATCH_ITEM_BYTES_MAX, IMPORT_REQUEST_BYTES_MAX};
+use xcron_core::export::ImportPlan;
+use xcron_types::limits::IMPORT_REQUEST_BYTES_MAX;
 use xcron_types::problem::{Code, Problem, Retry};
-use xcron_types::v1::{BatchResult, Callback, PauseRequest, Schedule, TaskRevision, TaskSpec, TouchRequest};
+use xcron_types::v1::BatchResult;
 
 /// How many requests for single tasks of one part are sent at the same time.
-pub(super) const CONCURRENT_REQUESTS_MAX: usize = 8;
+const CONCURRENT_REQUESTS_MAX: usize = 16;
 /// How often a task is sent again that was not created for lack of a leader or of room, and the pause before that. Together
 /// longer than the restart of a node.
 const TRIES_MAX: usize = 40;
 const PAUSE: Duration = Duration::from_millis(500);
-/// The name of a stand-in, and the note of the pause that holds a task until its import is complete.
-const UNFINISHED: &str = "not wholly imported: run xcron import again";
-/// The start of a stand-in's schedule: 3000-01-01.
-const NEVER: Timestamp = Timestamp::from_millis(32_503_680_000_000);
 const UNKNOWN_OUTCOME: &str = "the import may be incomplete; run it again";
+
+/// A task's line in the export.
+#[derive(Debug)]
+pub(super) struct TaskLine {
+    pub(super) plan: ImportPlan,
+    pub(super) text: String,
+}
+
+impl TaskLine {
+    fn batch_item(&self) -> &str {
+        self.plan.batch_item.as_deref().unwrap_or_default()
+    }
+}
 
 /// The result of importing one task.
 pub(super) struct TaskResult {
@@ -38,113 +43,70 @@ pub(super) struct TaskResult {
 /// Creates the tasks. Their results have no particular order.
 pub(super) async fn create_tasks(
     client: &Client,
-    tasks: Vec<(String, PlannedTask)>,
+    tasks: Vec<TaskLine>,
+    runs_overdue: bool,
 ) -> anyhow::Result<Vec<TaskResult>> {
-    let (mut imported, tasks) = create_originals(client, tasks).await?;
-    let (plain, single): (Vec<_>, Vec<_>) = tasks
-        .into_iter()
-        .partition(|(_, task)| !is_staged(task) && !task.is_oversize() && task.definition.len() < BATCH_ITEM_BYTES_MAX);
-    let single = stream::iter(single).map(|(name, task)| async move {
-        let result = create(client, task).await?;
-        anyhow::Ok(TaskResult { name, result })
-    });
-    let single = single
-        .buffer_unordered(CONCURRENT_REQUESTS_MAX)
-        .collect::<Vec<_>>()
-        .await;
-    imported.extend(single.into_iter().collect::<anyhow::Result<Vec<_>>>()?);
-    imported.extend(create_plain(client, plain).await?);
-    Ok(imported)
-}
+    let (timers, mut singles): (Vec<_>, Vec<_>) = tasks.into_iter().partition(|task| task.plan.batch_item.is_some());
 
-/// Creates tasks as their clients wrote them, with their progress and pause, so that a later `PUT` of the same definition changes nothing.
-/// Also returns the tasks that need the other way: their export has no original, or the cluster has them in the other form.
-async fn create_originals(
-    client: &Client,
-    tasks: Vec<(String, PlannedTask)>,
-) -> anyhow::Result<(Vec<TaskResult>, Vec<(String, PlannedTask)>)> {
-    let (mut originals, mut others, mut imported) = (Vec::new(), Vec::new(), Vec::new());
-    let mut tried = BTreeMap::new();
-    for (name, task) in tasks {
-        match as_original(&task).filter(|_| !tried.contains_key(&name)) {
-            Some(original) => {
-                originals.push((name.clone(), original));
-                tried.insert(name, task);
-            }
-            None => others.push((name, task)),
+    let mut results = Vec::new();
+    for (timer, refusal) in create_timers(client, timers).await? {
+        // A batch takes no due time in the past.
+        if runs_overdue && refusal.as_ref().is_some_and(|refusal| refusal.code == Code::Past) {
+            singles.push(timer);
+        } else {
+            results.push(TaskResult {
+                name: timer.plan.name(),
+                result: refusal.map_or(Ok(()), Err),
+            });
         }
     }
-    for TaskResult { name, result } in create_plain(client, originals).await? {
-        match (result, tried.remove(&name)) {
-            (Err(_), Some(task)) => others.push((name, task)),
-            (result, _) => imported.push(TaskResult { name, result }),
-        }
-    }
-    Ok((imported, others))
+
+    let singles = stream::iter(singles).map(|task| create_with_state(client, task, runs_overdue));
+    let singles: Vec<TaskResult> = singles.buffer_unordered(CONCURRENT_REQUESTS_MAX).try_collect().await?;
+    results.extend(singles);
+    Ok(results)
 }
 
-fn as_original(task: &PlannedTask) -> Option<PlannedTask> {
-    let mut definition = task
-        .with_original()
-        .filter(|_| task.touches.is_empty() && !task.is_oversize())?;
-    if let Some(pause) = &task.pause {
-        definition = merge(&definition, &format!(r#"{{"paused":{pause}}}"#));
-    }
-    (definition.len() < BATCH_ITEM_BYTES_MAX).then(|| PlannedTask {
-        definition,
-        when_past: None,
-        ..task.clone()
+async fn create_with_state(client: &Client, task: TaskLine, runs_overdue: bool) -> anyhow::Result<TaskResult> {
+    let TaskLine { plan, text } = task;
+    let request = client
+        .import_task(&plan.id, text)
+        .param("namespace", &plan.namespace)
+        .param("run_overdue", runs_overdue);
+    Ok(TaskResult {
+        name: plan.name(),
+        result: send(request).await?.map(drop),
     })
 }
 
-/// Creates tasks in batches.
-async fn create_plain(client: &Client, mut plain: Vec<(String, PlannedTask)>) -> anyhow::Result<Vec<TaskResult>> {
+/// Creates timers in batches. Returns each with the reason why it was refused, if it was.
+async fn create_timers(client: &Client, mut timers: Vec<TaskLine>) -> anyhow::Result<Vec<(TaskLine, Option<Problem>)>> {
     // One request takes the tasks of one namespace.
-    plain.sort_by(|(_, one), (_, other)| one.namespace.cmp(&other.namespace));
-    let mut imported = Vec::new();
+    timers.sort_by(|one, other| one.plan.namespace.cmp(&other.plan.namespace));
+
+    let mut done = Vec::new();
     for tries in 1.. {
-        let results = create_all(client, &plain).await?;
-        let (mut left, mut must_wait) = (Vec::new(), false);
-        for ((name, mut task), result) in plain.into_iter().zip(results) {
+        let results = create_all(client, &timers).await?;
+        for (timer, result) in std::mem::take(&mut timers).into_iter().zip(results) {
             match result.problem {
-                Some(refused) if refused.retry != Retry::Never && tries < TRIES_MAX => {
-                    must_wait = true;
-                    left.push((name, task));
-                }
-                Some(refused) if make_due_now(&mut task, &refused) => left.push((name, task)),
-                refused => imported.push(TaskResult {
-                    name,
-                    result: refused.map_or(Ok(()), Err),
-                }),
+                Some(refused) if refused.retry != Retry::Never && tries < TRIES_MAX => timers.push(timer),
+                refusal => done.push((timer, refusal)),
             }
         }
-        if left.is_empty() {
+        if timers.is_empty() {
             break;
         }
-        plain = left;
-        if must_wait {
-            tokio::time::sleep(PAUSE).await;
-        }
+        tokio::time::sleep(PAUSE).await;
     }
-    Ok(imported)
+    Ok(done)
 }
 
-fn is_staged(task: &PlannedTask) -> bool {
-    task.pause.is_some() || !task.touches.is_empty()
-}
-
-/// Gives a task that was refused as overdue its other definition. `false` if there is nothing else to try.
-fn make_due_now(task: &mut PlannedTask, refused: &Problem) -> bool {
-    let other = task.when_past.take_if(|_| refused.code == Code::Past);
-    other.map(|other| task.definition = other).is_some()
-}
-
-async fn create_all(client: &Client, tasks: &[(String, PlannedTask)]) -> anyhow::Result<Vec<BatchResult>> {
+async fn create_all(client: &Client, tasks: &[TaskLine]) -> anyhow::Result<Vec<BatchResult>> {
     let mut results = Vec::with_capacity(tasks.len());
-    for mut alike in tasks.chunk_by(|(_, one), (_, next)| one.namespace == next.namespace) {
+    for mut alike in tasks.chunk_by(|one, next| one.plan.namespace == next.plan.namespace) {
         while !alike.is_empty() {
             let batch;
-            (batch, alike) = alike.split_at(fitting(alike.iter().map(|(_, task)| task.definition.len())));
+            (batch, alike) = alike.split_at(fitting(alike.iter().map(|task| task.batch_item().len())));
             results.extend(create_batch(client, batch).await?);
         }
     }
@@ -163,10 +125,11 @@ fn fitting(lengths: impl Iterator<Item = usize>) -> usize {
 }
 
 /// Creates tasks of one namespace.
-async fn create_batch(client: &Client, tasks: &[(String, PlannedTask)]) -> anyhow::Result<Vec<BatchResult>> {
-    let definitions: Vec<&str> = tasks.iter().map(|(_, task)| &*task.definition).collect();
+async fn create_batch(client: &Client, tasks: &[TaskLine]) -> anyhow::Result<Vec<BatchResult>> {
+    let definitions: Vec<&str> = tasks.iter().map(TaskLine::batch_item).collect();
     let batch = client.tasks().batch(&[]).json(format!("[{}]", definitions.join(",")));
-    let results = within(&tasks[0].1, as_import(batch))
+    let results = as_import(batch)
+        .param("namespace", &tasks[0].plan.namespace)
         .await
         .context(UNKNOWN_OUTCOME)?
         .results;
@@ -175,117 +138,6 @@ async fn create_batch(client: &Client, tasks: &[(String, PlannedTask)]) -> anyho
         "the node sent an incomplete response; import again"
     );
     Ok(results)
-}
-
-/// Creates a task that does not fit into a batch.
-async fn create(client: &Client, mut task: PlannedTask) -> anyhow::Result<Result<(), Problem>> {
-    let post = async |task: &PlannedTask| {
-        // A task that is refused must not leave a stand-in.
-        if is_staged(task) {
-            return Ok(send(create_request(client, task).dry_run()).await?.map(drop));
-        }
-        anyhow::Ok(send(create_request(client, task)).await?.map(drop))
-    };
-    let mut created = post(&task).await?;
-    if created.as_ref().is_err_and(|refused| make_due_now(&mut task, refused)) {
-        created = post(&task).await?;
-    }
-    if is_staged(&task)
-        && created
-            .as_ref()
-            .err()
-            .is_none_or(|refused| refused.code == Code::IdTaken)
-    {
-        return create_staged(client, &task).await;
-    }
-    Ok(created)
-}
-
-/// Creates a task that is touched or paused after its create, and must not run in between. So a stand-in that is not due is created and
-/// paused, gets the definition and the touches, and last its own pause or none. The next import goes on where one was interrupted.
-async fn create_staged(client: &Client, task: &PlannedTask) -> anyhow::Result<Result<(), Problem>> {
-    let id = &task.id;
-    // The node validates the exported pause.
-    let own_pause = (task.pause.clone()).map(|json| client.tasks().pause(id, &PauseRequest::default()).json(json));
-    match send(within(task, client.tasks().create(&stand_in(task)))).await? {
-        Ok(_) => {
-            let unfinished = PauseRequest::default().with_note(UNFINISHED);
-            let own = own_pause.as_ref().filter(|_| task.touches.is_empty());
-            let pause = own.cloned().unwrap_or_else(|| client.tasks().pause(id, &unfinished));
-            act(task, "pause", pause).await?;
-            let replace = client.tasks().put(id, &TaskSpec::default());
-            if let Err(refused) = send(within(task, replace.json(merge(&task.definition, r#"{"id":null}"#)))).await? {
-                return Ok(Err(refused));
-            }
-            if own.is_some() {
-                return Ok(Ok(()));
-            }
-        }
-        Err(refused) if refused.code == Code::IdTaken => {
-            // This succeeds only if the existing task is the same.
-            if let Err(refused) = send(create_request(client, task)).await? {
-                return Ok(Err(refused));
-            }
-            let found = send(within(task, client.tasks().get(id))).await?;
-            let pause = found.as_ref().ok().and_then(|found| found.paused.as_ref());
-            if pause.is_none_or(|pause| pause.note != UNFINISHED) {
-                return Ok(found.map(drop));
-            }
-        }
-        Err(refused) => return Ok(Err(refused)),
-    }
-    for at_ms in &task.touches {
-        let touch = TouchRequest::default().with_at(Timestamp::from_millis(*at_ms));
-        act(task, "touch", client.tasks().touch(id, &touch)).await?;
-    }
-    match &own_pause {
-        Some(pause) if act(task, "pause", pause.clone()).await? => {}
-        _ => drop(act(task, "resume", client.tasks().resume(id)).await?),
-    }
-    Ok(Ok(()))
-}
-
-fn stand_in(task: &PlannedTask) -> TaskSpec {
-    // Only the URL: the rest may be of a release with other rules.
-    #[derive(Default, Deserialize)]
-    struct Url {
-        url: String,
-    }
-    #[derive(Default, Deserialize)]
-    struct Target {
-        callback: Url,
-    }
-    let Target { callback } = serde_json::from_str(&task.definition).unwrap_or_default();
-    let schedule = Schedule::every(Interval::from_secs(86_400)).with_start_at(NEVER);
-    TaskSpec::new(schedule, Callback::new(callback.url))
-        .with_id(&task.id)
-        .with_name(UNFINISHED)
-}
-
-/// The exported definition is sent byte for byte.
-fn create_request(client: &Client, task: &PlannedTask) -> Request<TaskRevision> {
-    within(
-        task,
-        client
-            .tasks()
-            .create(&TaskSpec::default())
-            .json(task.definition.clone()),
-    )
-}
-
-pub(super) fn within<T>(task: &PlannedTask, request: Request<T>) -> Request<T> {
-    request.param("namespace", &task.namespace)
-}
-
-/// `false` if the exported time has passed, so that there was nothing to set.
-async fn act(task: &PlannedTask, action: &str, request: Request<TaskRevision>) -> anyhow::Result<bool> {
-    let (id, result) = (&task.id, send(within(task, request)).await);
-    match result.with_context(|| format!("task {id} was created, but its {action} may be missing"))? {
-        Err(refused) if refused.code != Code::Past => {
-            bail!("task {id} was created, but its {action} is missing: {}", refused.detail)
-        }
-        result => Ok(result.is_ok()),
-    }
 }
 
 /// Lets a task have an IP address that the node blocks, or exceed the limits that its release did not have.

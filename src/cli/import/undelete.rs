@@ -7,6 +7,8 @@
 //! - `revived`, `to revive`: The task is back, or would be without `--dry-run`.
 //! - `not deleted`: The id has a task, which stays as it is. These tasks are counted but not listed.
 //! - `not selected`: The window or `--only-bulk` excludes the delete.
+//! - `deleted by id`: A request for this one task has deleted it, as a payment does. If that was the mistake, add
+//!   `--include-deleted-by-id`.
 //! - `finished`: The task had done its work before the delete.
 //! - `deleted again`: Another request deleted the task after the mistake, as a payment does. If that was a mistake
 //!   too, add `--include-deleted-again`.
@@ -16,8 +18,8 @@
 //! - `rejected`: The cluster refuses the definition, for example because its calendar is gone. Standard error has the
 //!   reason.
 //!
-//! The last three results give exit code 1, and a selection that matches no line gives 3. Quotas apply, although a dry
-//! run does not check them.
+//! `deleted by id` and the last three results give exit code 1, and a selection that matches no line gives 3. Quotas
+//! apply, although a dry run does not check them.
 
 use std::collections::BTreeMap;
 use std::io::BufRead;
@@ -43,6 +45,7 @@ use xcron_types::problem::{Code, Problem, Retry};
 use xcron_types::v1::TaskSpec;
 
 const TASKS_AT_ONCE: usize = 32;
+const DELETED_BY_ID: &str = "deleted by id";
 
 /// The result for one task, as `-o json` prints it.
 #[derive(serde::Serialize)]
@@ -79,6 +82,9 @@ pub(super) struct Undelete {
     /// With --undelete: only tasks deleted by a filter, not those deleted by their id
     #[arg(long, requires = "undelete")]
     only_bulk: bool,
+    /// With --undelete: also tasks deleted by their id, as the timers of paid orders are
+    #[arg(long, requires = "undelete", conflicts_with = "only_bulk")]
+    include_deleted_by_id: bool,
     /// With --undelete: also tasks that a second request has deleted too
     #[arg(long, requires = "undelete")]
     include_deleted_again: bool,
@@ -110,8 +116,7 @@ impl Undelete {
             ..Report::default()
         };
         while let Some(result) = results.next().await {
-            let TaskResponse { task, response } = result?;
-            report.add(&task, response)?;
+            report.add(result?)?;
         }
         report.finish()
     }
@@ -189,9 +194,10 @@ impl Undelete {
         // A duration such as `30m` counts back from the node's current time.
         query.deleted_since = on_node_clock(api, self.deleted_since).await?;
         query.deleted_until = on_node_clock(api, self.deleted_until).await?;
-        query.only_bulk = Some(self.only_bulk);
+        query.only_bulk = Some(!self.include_deleted_by_id);
         query.include_deleted_again = Some(self.include_deleted_again);
-        query.include_forgotten = Some(self.include_forgotten);
+        // Without a tombstone, the task would come back without its runs. A plain import has those.
+        query.include_forgotten = Some(self.include_forgotten && !task.has_open_work);
         Ok(query)
     }
 
@@ -212,7 +218,13 @@ impl Undelete {
         if let Err(refusal) = &response {
             check_other_tasks_can_succeed(refusal, &task)?;
         }
-        Ok(TaskResponse { task, response })
+
+        let is_deleted_by_id = |response: &Undeleted| is_left_only_for_its_id(response, &conditions);
+        Ok(TaskResponse {
+            needs_choice: !self.only_bulk && response.as_ref().is_ok_and(is_deleted_by_id),
+            task,
+            response,
+        })
     }
 }
 
@@ -221,6 +233,17 @@ struct TaskResponse {
     task: RevivableTask,
     /// `Err` if the node has refused the request.
     response: Result<Undeleted, Problem>,
+    /// Whether the task was deleted by its id, and the user has not said whether such tasks come back.
+    needs_choice: bool,
+}
+
+/// Whether the node has left the task deleted only because a request for its id has deleted it.
+fn is_left_only_for_its_id(response: &Undeleted, conditions: &UndeleteQuery) -> bool {
+    let is_in_window = |at: Timestamp| {
+        conditions.deleted_since.is_none_or(|since| since <= at)
+            && conditions.deleted_until.is_none_or(|until| at <= until)
+    };
+    response.result == UndeleteResult::NotSelected && response.deleted_at.is_some_and(is_in_window)
 }
 
 /// Chooses the namespace whose tasks are revived, and tells the user. Returns `None` for all namespaces.
@@ -274,7 +297,7 @@ struct Report {
     has_failures: bool,
     /// The number of tasks for each label in the column RESULT.
     counts: BTreeMap<&'static str, u64>,
-    revived_after_delete_by_id: u64,
+    forgotten_with_open_work: u64,
     runs_in_doubt: u64,
 }
 
@@ -291,13 +314,17 @@ impl Report {
 
     /// Adds the result of reviving one task to the totals, and prints it. A task that still exists needs no reviving,
     /// so it is counted but not printed.
-    fn add(&mut self, task: &RevivableTask, result: Result<Undeleted, Problem>) -> anyhow::Result<()> {
+    fn add(&mut self, added: TaskResponse) -> anyhow::Result<()> {
+        let (task, result) = (&added.task, added.response);
+        self.has_failures |= added.needs_choice;
+
         let name = if task.namespace == DEFAULT {
             task.id.clone()
         } else {
             format!("{}/{}", task.namespace, task.id)
         };
         let result_label = match &result {
+            Ok(_) if added.needs_choice => DELETED_BY_ID,
             Ok(response) => self.label(response.result),
             Err(_) => "rejected",
         };
@@ -315,7 +342,7 @@ impl Report {
         if response.result == UndeleteResult::Exists {
             return Ok(());
         }
-        self.note_problems(&name, task, &response);
+        self.note_problems(task, &response);
 
         if self.format.is_json() {
             return self.format.if_json(&JsonLine {
@@ -332,38 +359,17 @@ impl Report {
         print_task(&name, result_label, &response)
     }
 
-    /// Records what went wrong, or may have gone wrong, in undoing the delete of one task. `name` is the task's name
-    /// for messages.
-    fn note_problems(&mut self, name: &str, task: &RevivableTask, response: &Undeleted) {
+    /// Records what went wrong, or may have gone wrong, in undoing the delete of one task.
+    fn note_problems(&mut self, task: &RevivableTask, response: &Undeleted) {
         if is_failure(response.result) {
             self.has_failures = true;
         }
-        if response.result == UndeleteResult::Revived {
-            self.note_problems_of_revived_task(name, task, response);
+        if response.result == UndeleteResult::Forgotten && task.has_open_work {
+            self.forgotten_with_open_work += 1;
         }
 
         // A run is in doubt if xcron cannot tell whether it did its work.
         self.runs_in_doubt += response.in_doubt;
-    }
-
-    /// Warns if a task has come back without its unfinished runs, and counts it if its delete may have been intended.
-    fn note_problems_of_revived_task(&mut self, name: &str, task: &RevivableTask, response: &Undeleted) {
-        // The cluster remembers a deleted task and its runs for a limited time. After that, the node can only create
-        // the task again from the definition in the export.
-        let is_created_from_export = response.deleted_at.is_none();
-        if is_created_from_export {
-            if task.has_open_work {
-                complain(&format!(
-                    "warning: {name} had open runs or failures in the export, which are not restored"
-                ));
-            }
-            return;
-        }
-
-        // Unlike a bulk delete, a delete by id was probably intended, so undoing it may be a mistake.
-        if !response.bulk {
-            self.revived_after_delete_by_id += 1;
-        }
     }
 
     /// Prints the totals and the warnings, and returns the exit code.
@@ -400,14 +406,6 @@ impl Report {
 
     /// Warns of what the user should check in the tasks that have come back.
     fn warn_of_revived_tasks(&self) {
-        // A delete by id is usually deliberate, so undoing it may be a mistake. For example, a shop deletes an
-        // order's timeout task when the order is paid. That is the "payment" in the message.
-        warn_if_any(
-            self.revived_after_delete_by_id,
-            "selected tasks that were deleted by their id, as a payment does",
-            "--only-bulk or a time window leaves them deleted",
-        );
-
         // A run is "in doubt" if xcron cannot tell whether it did its work. Sending it again could do that work twice.
         warn_if_any(
             self.runs_in_doubt,
@@ -427,9 +425,21 @@ impl Report {
 
         // The cluster's record of these tasks has expired, so it cannot tell whether they ran or were deleted.
         warn_if_any(
-            self.count_of(UndeleteResult::Forgotten),
+            self.count_of(UndeleteResult::Forgotten) - self.forgotten_with_open_work,
             "tasks that finished or were deleted too long ago to tell",
             "--include-forgotten brings them back",
+        );
+        warn_if_any(
+            self.forgotten_with_open_work,
+            "forgotten tasks with unfinished runs or open failures",
+            "an import of their lines without --undelete brings them back",
+        );
+
+        // A delete by id is usually deliberate. For example, a shop deletes an order's timeout when the order is paid.
+        warn_if_any(
+            self.counts.get(DELETED_BY_ID).copied().unwrap_or(0),
+            "tasks that were deleted by their id, as a payment does",
+            "--include-deleted-by-id brings them back, and --only-bulk leaves them deleted",
         );
     }
 }

@@ -53,7 +53,7 @@ async fn call_all(client: &Client) {
         resolve_fires(&any()) get_request("X", None) get_deletion("X")
         list_periods("X", &any()) resolve_period("X", "X", "") position_task("X", &any()) raise_generations()
         send_job_output("X", &any()) get_live_output("X")
-        retry_runs(&any()) list_ledgers() purge_ledger("X", "")
+        import_task("X", "{}") retry_runs(&any()) list_ledgers() purge_ledger("X", "")
         import_ledger("X", &xcron_types::ledgers::LedgerContent::new(xcron_types::v1::PeriodUnit::Day, any()))
         list_runs(&any()) stats(&any()) list_alert_messages("X")
         list_calendars() get_calendar("X") put_calendar("X", &any()) delete_calendar("X") clock()

@@ -169,7 +169,7 @@ fn restore_progress(state: &mut TaskState, plan: &Continuation) {
 
 /// Adds `outcomes` to the task's history. Returns its old and new failures, including those that no longer fit into the
 /// size-limited list `state.failed`.
-fn record_outcomes(state: &mut TaskState, outcomes: &[Outcome], metrics: &mut Tally) -> Vec<Outcome> {
+pub(super) fn record_outcomes(state: &mut TaskState, outcomes: &[Outcome], metrics: &mut Tally) -> Vec<Outcome> {
     let first_new = state.outcomes.len();
     let mut failures = state.failed.clone();
     for outcome in outcomes {

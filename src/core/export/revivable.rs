@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::Deserialize;
 use serde::de::IgnoredAny;
-use serde_json::json;
 
-use crate::export::plan::{definition, has_unexported_runs};
 use crate::export::{ReadLine, ReadState};
 use crate::form::merge::merge;
 use xcron_types::id::DEFAULT;
@@ -23,15 +21,14 @@ pub struct RevivableTask {
     pub next_due_at: Option<Timestamp>,
     /// The request's body: the definition with its original schedule, its progress and its pause.
     pub definition: String,
-    /// Whether the task had unfinished runs or open failures. The export line cannot restore those; only the cluster's
-    /// own record of the deleted task (its tombstone) can.
+    /// Whether the task had unfinished runs or open failures. An undelete takes those from the cluster's own record
+    /// of the deleted task (its tombstone).
     pub has_open_work: bool,
 }
 
 #[derive(Deserialize)]
 struct Outline {
     task: TaskOutline,
-    state: StateOutline,
 }
 
 #[derive(Deserialize)]
@@ -44,20 +41,12 @@ struct TaskOutline {
     period: Option<IgnoredAny>,
 }
 
-#[derive(Deserialize)]
-struct StateOutline {
-    #[serde(default)]
-    revision: u32,
-    created_at: Option<Timestamp>,
-    next_due_at: Option<Timestamp>,
-}
-
 impl RevivableTask {
     /// Parses a task's export line. Returns `None` if the task has nothing left to do, so that there is no point in
     /// reviving it.
     pub fn from_line(text: &[u8]) -> serde_json::Result<Option<Self>> {
         // The line is parsed twice. `line` keeps the definition as raw text, for the request's body. `outline` has
-        // single fields that `line` lacks, such as the id and revision.
+        // single fields that `line` lacks, such as the id.
         let line = ReadLine::from_json(text)?;
         let outline: Outline = serde_json::from_slice(text)?;
 
@@ -65,18 +54,17 @@ impl RevivableTask {
             return Ok(None);
         }
 
-        // An export has only a count of the open work (unfinished runs and failures), which is not enough to restore
-        // it. A task with `period` loses nothing, because the export includes its record of periods (the ledger).
-        let would_lose_open_work = has_open_work(&line.state) && outline.task.period.is_none();
+        // The definition of a task with `period` includes its record of periods (the ledger).
+        let has_open_work = line.state.has_open_work() && outline.task.period.is_none();
 
         Ok(Some(Self {
             id: outline.task.id,
             namespace: outline.task.namespace.unwrap_or_else(|| DEFAULT.to_owned()),
             labels: outline.task.labels,
-            revision: outline.state.revision,
-            next_due_at: outline.state.next_due_at,
-            definition: undelete_body(&line, outline.state.created_at),
-            has_open_work: would_lose_open_work,
+            revision: line.state.revision,
+            next_due_at: line.state.next_due_at,
+            definition: undelete_body(&line),
+            has_open_work,
         }))
     }
 }
@@ -93,35 +81,14 @@ fn has_nothing_left_to_do(task: &TaskOutline, state: &ReadState<'_>) -> bool {
     }
 
     // A finished task with `period` may still have periods to run.
-    task.period.is_none() && !has_open_work(state)
+    task.period.is_none() && !state.has_open_work()
 }
 
-/// Whether an exported task had open work: unfinished runs that its definition does not cover, or open failures.
-fn has_open_work(state: &ReadState<'_>) -> bool {
-    has_unexported_runs(state) || state.open_failures > 0
-}
-
-/// Builds the body of an undelete request from a task's parsed export `line`. The body has the definition with the
-/// schedule as its client wrote it, the task's pause, and its `progress` (facts about its past, such as its creation
-/// time).
-fn undelete_body(line: &ReadLine<'_>, created_at: Option<Timestamp>) -> String {
-    let mut body = definition(line);
-
-    // An export may rewrite the schedule: after 3 of 10 runs, it says `max_runs: 7`. `line.original` is then a JSON
-    // merge patch that undoes this. It sets `max_runs` back to 10, and records the 3 runs in `progress`.
-    if let Some(original) = line.original {
-        // Remove the rewritten schedule first, or the patch would mix the fields of both.
-        body = merge(&body, r#"{"schedule":null}"#);
-        body = merge(&body, original.get());
-    } else {
-        // `line.original` would have included the creation time. Without it, add that time here.
-        let progress = json!({"progress": {"created_at": created_at}});
-        body = merge(&body, &progress.to_string());
+/// The body of an undelete request: the definition with its original schedule, its progress and its pause.
+fn undelete_body(line: &ReadLine<'_>) -> String {
+    let body = line.original_definition();
+    match line.state.paused {
+        Some(pause) => merge(&body, &format!(r#"{{"paused":{pause}}}"#)),
+        None => body,
     }
-
-    if let Some(pause) = line.state.paused {
-        body = merge(&body, &format!(r#"{{"paused":{pause}}}"#));
-    }
-
-    body
 }

@@ -188,7 +188,10 @@ impl PastRuns<'_> {
         let ended = self.history.iter().map(|outcome| outcome.fire);
         let known = ended.chain(state.live.iter().map(|live| live.fire));
         let numbers: BTreeSet<u32> = known.map(|fire| fire.number).filter(|number| *number > 0).collect();
-        self.history.len() >= ever_ended || numbers.len() >= state.manual_fires as usize
+
+        // The history of an imported task lacks the runs with the first numbers.
+        let is_history_whole = self.history.len() >= ever_ended && numbers.contains(&1);
+        is_history_whole || numbers.len() >= state.manual_fires as usize
     }
 }
 

@@ -29,6 +29,7 @@ use xcron_types::tasks::Fired;
 
 mod arm;
 mod fired;
+mod import;
 mod ledger;
 mod period;
 mod schedule;
@@ -116,7 +117,12 @@ pub fn decide_with<V: View>(
         // The definition is there already, but its ledger may not be.
         return decider.import_ledger(imported, state.as_ref());
     }
-    Ok(decider.with_calendar_check_and_initial_state(decision))
+
+    let decision = decider.with_calendar_check_and_initial_state(decision);
+    match &request.intent {
+        Intent::Import(_, terms) => decider.import(decision, terms, state.as_ref()),
+        _ => Ok(decision),
+    }
 }
 
 /// The decision for a create whose id nobody has used, as nearly all are. So the task is not read. If it exists after all, apply does
@@ -154,8 +160,10 @@ fn definition_to_store<'d>(
     }
     let mut definition = definition.clone();
     definition.outset = None;
-    let old = old.map(|old| &old.callback);
-    read::refuse_hidden(&mut definition.callback, old).map_err(Rejection::Invalid)?;
+    if definition.callback.has_hidden() {
+        let old = old.map(|old| &old.callback);
+        read::refuse_hidden(&mut definition.callback, old).map_err(Rejection::Invalid)?;
+    }
     Ok(Cow::Owned(definition))
 }
 
@@ -386,7 +394,10 @@ impl<V: View> Decider<'_, V> {
 
     /// The first due time of a new task.
     fn first_due(&self, definition: &Definition, created_ms: u64) -> Result<u64, Undecided<V::Error>> {
-        self.first_due_after(0, definition, created_ms, false)
+        match self.imported_first_due(definition)? {
+            Some(due_ms) => Ok(due_ms),
+            None => self.first_due_after(0, definition, created_ms, false),
+        }
     }
 
     /// The first due time of a definition: after the request came, and after `fired_ms`. A schedule that `is_stored` stays valid

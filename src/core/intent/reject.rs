@@ -80,4 +80,10 @@ pub enum Rejection {
     PeriodConflict(String),
     #[error("{0}")]
     BadNeeds(String),
+    #[error(
+        "a task with this id has had runs in this cluster, and lacks the export's unfinished runs or open failures: change the id in its line to import it beside that one"
+    )]
+    LacksImportedRuns,
+    #[error("this needs every node to run the same release: complete the upgrade, then retry")]
+    NotUpgraded,
 }

@@ -62,6 +62,7 @@ sections! {
     PARKED = 37,
     RUN_FAILURES = 38,
     FAILURE_RANGES = 39,
+    IMPORTED = 40,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -129,6 +130,7 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(PARKED, unless_default(&state.tracking.parked));
     sections.put(RUN_FAILURES, unless_default(&state.run_failures));
     sections.put(FAILURE_RANGES, unless_default(&state.failure_ranges));
+    sections.put(IMPORTED, unless_default(&state.imported_ms));
     let record = StateV1 {
         target: state.target,
         revision: state.revision,
@@ -168,6 +170,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
     }
     Ok(TaskState {
         calendar_ms: calendar_ms.unwrap_or(0),
+        imported_ms: sections.get(WHAT, IMPORTED)?.unwrap_or(0),
         ledger: upgraded.or(sections.get(WHAT, LEDGER)?),
         retired_ledger: sections.get(WHAT, RETIRED_LEDGER)?.map(unpack),
         tracking,

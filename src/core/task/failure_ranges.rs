@@ -20,9 +20,10 @@ use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
 use crate::task::fire::{FireKey, RunRef, Trigger};
 use crate::task::outcome::Outcome;
 use xcron_types::id::TaskKey;
+use xcron_types::limits::INSTANT_MS_MAX;
 
 /// The most ranges in a task's state.
-const FAILURE_RANGES_MAX: usize = 1_024;
+pub(super) const FAILURE_RANGES_MAX: usize = 1_024;
 /// The most runs in a range, which a list of failures returns together.
 const FAILURE_RANGE_RUNS_MAX: u32 = 256;
 /// The number of ranges in a page.
@@ -65,6 +66,19 @@ impl FailureRange {
 
     pub fn failures(&self) -> impl Iterator<Item = Outcome> {
         (0..self.count).map(|index| self.nth(index))
+    }
+
+    /// Whether an imported range is well-formed, and its first and last failure pass `is_valid`.
+    pub(super) fn is_valid(&self, is_valid: impl Fn(&Outcome) -> bool) -> bool {
+        (1..=FAILURE_RANGE_RUNS_MAX).contains(&self.count)
+            && self.due_step_ms.max(self.failure_step_ms).max(self.listed_ms) <= INSTANT_MS_MAX
+            && is_valid(&self.first)
+            && is_valid(&self.nth(self.count - 1))
+    }
+
+    /// Takes back a requested retry that another cluster may have sent, and marks the runs as in doubt.
+    pub(crate) fn doubt_requested_retry(&mut self) {
+        self.first.has_reported_doubt |= std::mem::take(&mut self.is_retry_requested);
     }
 
     fn nth(&self, index: u32) -> Outcome {
@@ -151,6 +165,17 @@ fn count_runs(ranges: &[FailureRange]) -> u64 {
 }
 
 impl FailureRanges {
+    pub(crate) fn of(ranges: Vec<FailureRange>) -> Self {
+        Self {
+            ranges,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn paged_runs(&self) -> u64 {
+        self.paged_runs
+    }
+
     pub fn is_empty(&self) -> bool {
         self.ranges.is_empty() && self.pages == 0
     }

@@ -141,6 +141,8 @@ pub struct TaskState {
     pub overdue: Option<Box<OverdueMarks>>,
     /// The next due time allows for each change of the task's calendar up to this instant.
     pub calendar_ms: u64,
+    /// When the task was imported, if its next due time had passed by then. No node could run it earlier.
+    pub imported_ms: u64,
     pub templated: Templated,
     pub tracking: Tracking,
     /// The ledger of a task with `period`. One that is not upgraded also stays here after a delete.
@@ -188,6 +190,7 @@ impl TaskState {
             alerted: Alerted::default(),
             overdue: None,
             calendar_ms: 0,
+            imported_ms: 0,
             templated: Templated::default(),
             tracking: Tracking::default(),
             ledger: None,

@@ -44,6 +44,13 @@ impl Templated {
         pinned_runs.push((run, inputs));
     }
 
+    pub(super) fn times_ms(&self) -> Vec<u64> {
+        let Some(known) = &self.0 else { return Vec::new() };
+        let of_runs = known.runs.iter().map(|(_, inputs)| inputs);
+        let of_runs = of_runs.flat_map(|inputs| [inputs.last_success_ms, Some(inputs.calendar_ms)]);
+        of_runs.chain([known.last_success_ms]).flatten().collect()
+    }
+
     pub fn note_success(&mut self, due_ms: Option<u64>) {
         if due_ms.is_some() {
             let last_ms = &mut self.0.get_or_insert_default().last_success_ms;

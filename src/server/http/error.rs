@@ -198,6 +198,8 @@ impl ErrorWording {
                 ),
             )
             .about(instant),
+            Rejection::LacksImportedRuns => ApiError::new(Code::IdTaken, rejection.to_string()),
+            Rejection::NotUpgraded => ApiError::new(Code::Unavailable, rejection.to_string()),
             Rejection::Deleted => ApiError::new(Code::Deleted, rejection.to_string()),
             Rejection::Reserved { until_ms, is_create } => ApiError::new(
                 if *is_create { Code::IdTaken } else { Code::Deleted },

@@ -123,7 +123,7 @@ impl Restoring {
         })
     }
 
-    /// Makes the new cluster start with firing held.
+    /// Makes the new cluster start with firing held even if the restore is exact.
     pub fn hold_firing(&mut self) {
         self.holds_firing = true;
     }
@@ -201,11 +201,9 @@ impl Restoring {
         }
         let (store, meta) = self.groups.get_mut(&GroupId::DIRECTORY).expect("all groups are open");
         let old = store.directory()?;
-        // An exact copy goes on as the old cluster would have. Any other restore ends a hold that the backup has.
-        let held_ms = old
-            .firing_held_ms
-            .filter(|_| is_exact)
-            .or(self.holds_firing.then_some(now_ms));
+        // An exact copy goes on as the old cluster would have. Any other may have tasks that were sent or deleted since.
+        let must_hold = self.holds_firing || !is_exact;
+        let held_ms = old.firing_held_ms.filter(|_| is_exact).or(must_hold.then_some(now_ms));
         store.edit_restored(meta, Edit::HoldFiring(held_ms))?;
         store.edit_restored(meta, Edit::frozen(None))?;
         if let Some(Provenance { at_ms, secrets, .. }) = self.provenance.take() {

@@ -26,7 +26,7 @@ pub(super) const RESOURCES: [Resource; 12] = [
     resource(
         "actions",
         "Task actions",
-        "runTask pauseTask resumeTask touchTask skipNext backfill cancelRun positionTask undeleteTask",
+        "runTask pauseTask resumeTask touchTask skipNext backfill cancelRun positionTask importTask undeleteTask",
     ),
     resource(
         "callbacks",

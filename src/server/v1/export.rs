@@ -14,6 +14,7 @@ use crate::v1::directory::load_directory;
 use crate::v1::page_tokens::PageTokens;
 use crate::{ApiState, Shared};
 use xcron_cluster::router::{Consistency, Cursor};
+use xcron_core::directory::Directory;
 use xcron_core::export::{alerting_lines, is_exported, limit_lines_of, text};
 use xcron_core::secondary_index::{FoundBy, id_text};
 use xcron_core::task::TaskView;
@@ -34,7 +35,7 @@ pub(crate) fn routes() -> Routes {
 static LIMITS: Operation = Operation {
     id: "exportLimits",
     summary: "Export flows, quotas, calendars, channels and alert rules",
-    description: "Returns one JSON object per line, including the secrets of channels. `xcron export --all` writes them before the tasks.",
+    description: "Returns one JSON object per line, including the secrets of channels. `xcron export` writes them before the tasks.",
     scope: Some(Scope::Admin),
     ..Operation::get("/v1/export/limits")
 };
@@ -101,6 +102,12 @@ async fn lines(
     with_finished: bool,
 ) -> Result<(String, Option<Cursor>), ApiError> {
     let (began, mut lines) = (api.clock.monotonic(), String::new());
+
+    // While the runs of a restored cluster are on hold, its overdue timers may be ones that were sent or deleted.
+    let is_restored = |directory: Arc<Directory>| directory.firing_held_ms.is_some() || directory.is_rehearsal();
+    let is_outdated = api.directory.known().is_none_or(is_restored);
+    let known_at_ms = if is_outdated { None } else { Some(api.clock.wall_ms()) };
+
     loop {
         let page = match only {
             None => api.tasks.page(from, Consistency::Linearizable).await,
@@ -113,8 +120,8 @@ async fn lines(
         let mut page = page.map_err(|failed| read_error(failed, "id"))?;
         attach_calendars(api, &mut page.tasks).await?;
         for view in &page.tasks {
-            if is_exported(view.state.life, with_finished || view.state.ledger.is_some()) {
-                lines += &line(view)?;
+            if is_exported(&view.task, &view.state, with_finished) {
+                lines += &line(view, known_at_ms)?;
             }
         }
         let is_long = api.clock.monotonic().saturating_sub(began) >= RESPONSE_TIME;
@@ -138,13 +145,13 @@ async fn attach_calendars(api: &ApiState, views: &mut [TaskView]) -> Result<(), 
     Ok(())
 }
 
-fn line(TaskView { task, state, .. }: &TaskView) -> Result<String, ApiError> {
+fn line(TaskView { task, state, .. }: &TaskView, known_at_ms: Option<u64>) -> Result<String, ApiError> {
     let id = task.id.as_str();
     if task.definition.callback.has_sealed() {
         let message = format!("the headers of task {id} are encrypted; add their key to header_key_file on every node");
         return Err(ApiError::new(Code::Unavailable, message));
     }
-    text(task, state).map_err(|error| {
+    text(task, state, known_at_ms).map_err(|error| {
         let message = format!("the stored body of task {id} is not valid JSON: {error}");
         ApiError::new(Code::Unavailable, message)
     })

@@ -36,6 +36,7 @@ use xcron_types::v1::{Health, TaskInfo, TaskPatch, TaskSpec};
 mod arming;
 mod checks;
 mod dry_run;
+mod import;
 mod inspect;
 mod notes;
 mod previous;
@@ -53,6 +54,7 @@ pub(super) fn routes() -> Routes {
         .route(&DELETE, delete)
         .route(&inspect::REQUEST, inspect::request)
         .route(&inspect::DELETION, inspect::deletion)
+        .route(&import::IMPORT, import::import)
         .route(&undelete::UNDELETE, undelete::undelete)
 }
 

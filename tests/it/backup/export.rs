@@ -1,4 +1,7 @@
-//! `xcron export` and `xcron import` between real nodes. `core/export/plan/tests.rs` has the law for all kinds of task.
+//! `xcron export` and `xcron import` between real nodes. `core/export/read/tests.rs` has the law for all kinds of task.
+
+mod runs;
+mod same_work;
 
 use std::fs;
 
@@ -6,11 +9,32 @@ use hyper::Method;
 use serde_json::{Value, json};
 
 use super::get;
+use crate::failures::Setup;
 use crate::flows::call;
 use crate::harness::command::{ends, xcron};
 use crate::harness::node::{Node, Place};
 use crate::harness::sink::Sink;
 use crate::harness::{eventually, wall_ms};
+
+/// The export of a node on the test clock, in a file.
+struct Exported(Place);
+
+impl Exported {
+    fn of(setup: &Setup) -> Self {
+        let place = Place::new();
+        fs::write(place.path("export"), setup.types("export", 0, "")).expect("writable");
+        Self(place)
+    }
+
+    #[track_caller]
+    fn import(&self, into: &Setup, flags: &str, code: i32, part: &str) {
+        into.types(
+            &format!("import {} {flags}", self.0.path("export").display()),
+            code,
+            part,
+        );
+    }
+}
 
 /// Writes the export to a file. Returns the command that imports it into `new`, and the errors of the export.
 fn export(old: &Node, flags: &str, place: &Place, new: &Node) -> (String, String) {
@@ -27,7 +51,7 @@ async fn two_nodes(places: &[Place; 2]) -> (Node, Node) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn flows_and_quotas_are_exported_or_named() {
+async fn flows_are_always_exported_and_quotas_on_request() {
     let (places, sink) = ([Place::new(), Place::new()], Sink::start().await);
     let (old, new) = two_nodes(&places).await;
     let (mut from, mut to) = (old.client(), new.client());
@@ -47,13 +71,6 @@ async fn flows_and_quotas_are_exported_or_named() {
         json!({"rate": "5/m", "concurrency": 2}),
     )
     .await;
-    call(
-        &mut from,
-        Method::POST,
-        "/v1/tokens",
-        json!({"name": "a", "scope": "read"}),
-    )
-    .await;
     for id in ["a", "b"] {
         let task =
             json!({"id": id, "flow": "held", "schedule": {"every": "1s"}, "callback": {"url": sink.url("/ok/x")}});
@@ -61,12 +78,11 @@ async fn flows_and_quotas_are_exported_or_named() {
     }
     // It would refuse both tasks.
     call(&mut from, Method::PUT, "/v1/namespaces/shop", json!({"task_bytes": 1})).await;
-    let (_, named) = export(&old, "", &places[0], &new);
-    for part in ["flows (2, paused: 1)", "quotas (1)", "--all", "tokens (1)"] {
-        assert!(named.contains(part), "{part}: {named}");
+    for (flags, lines) in [("--tasks-only", 2), ("", 4), ("--all", 5)] {
+        let export = ends(&format!("export {flags} --api {}", old.address()), 0, "");
+        assert_eq!(export.lines().count(), lines, "{flags}: {export}");
     }
-    let (import, named) = export(&old, "--all", &places[0], &new);
-    assert!(named.contains("tokens (1)") && !named.contains("flows"), "{named}");
+    let (import, _) = export(&old, "--all", &places[0], &new);
     old.kill();
     for _ in 0..2 {
         assert!(ends(&import, 0, "already present: 3 of 3").starts_with("tasks: 2 imported"));
@@ -104,7 +120,16 @@ async fn an_overdue_one_shot_fires_once_on_request_with_its_exact_body() {
     let paused = from.request(Method::POST, "/v1/tasks/paused/pause", "").await;
     assert_eq!(paused.expect("a response").status, 200);
     let past_ms = wall_ms() + 1_000;
-    let (import, _) = export(&old, "", &places[0], &new);
+    // Nobody can tell from a stopped node's data whether an overdue timer has been sent since.
+    old.terminate().await;
+    let file = places[0].path("export.ndjson");
+    let lines = ends(
+        &format!("export --tasks-only --data {}", places[0].data().display()),
+        0,
+        "",
+    );
+    fs::write(&file, lines).expect("writable");
+    let import = format!("import {} --api {}", file.display(), new.address());
     eventually("both are past", async || (wall_ms() > past_ms).then_some(())).await;
     assert!(ends(&import, 1, "--overdue run").starts_with("tasks: 1 imported"));
     for _ in 0..2 {
@@ -121,7 +146,7 @@ async fn an_overdue_one_shot_fires_once_on_request_with_its_exact_body() {
 async fn moved_and_large_tasks_are_imported_as_they_were() {
     let places = [Place::new(), Place::new()];
     let (old, new) = two_nodes(&places).await;
-    let (mut from, mut to) = (old.client(), new.client());
+    let mut from = old.client();
     let url = "http://127.0.0.1:9/";
     let moved = json!({"schedule": {"every": "1d", "exclude": [{"cron": "* * 29 2 *"}]}, "callback": {"url": url}});
     call(&mut from, Method::PUT, "/v1/tasks/moved", moved).await;
@@ -143,10 +168,6 @@ async fn moved_and_large_tasks_are_imported_as_they_were() {
     )
     .await;
     let (import, _) = export(&old, "", &places[0], &new);
-    ends(&import, 0, "tasks: 2 imported");
-    // As an import leaves it that breaks off before its last request.
-    let unfinished = json!({"note": "not wholly imported: run xcron import again"});
-    call(&mut to, Method::POST, "/v1/tasks/moved/pause", unfinished).await;
     ends(&import, 0, "tasks: 2 imported");
     let future = |node: &Node| {
         let lines = ends(&format!("export --api {}", node.address()), 0, "moved_from");

@@ -8,7 +8,7 @@ use serde_json::json;
 use super::get;
 use crate::flows::call;
 use crate::harness::cluster::Cluster;
-use crate::harness::command::ends;
+use crate::harness::command::{ends, xcron};
 use crate::harness::eventually;
 use crate::harness::node::Place;
 use crate::harness::sink::Sink;
@@ -77,12 +77,8 @@ async fn recover_names_what_its_node_lacks_and_its_advice_brings_it_back() {
     eventually("the survivor has no replica of the directory", has_none).await;
     cluster.kill_all();
     let recover = format!("recover --as-sole-voter --data {}", cluster.data(survivor).display());
-    ends(&recover, 1, "Tasks of paused flows run");
-    let told = ends(
-        &format!("{recover} --yes --hold-runs"),
-        0,
-        "MISSING: all API tokens, flows",
-    );
+    ends(&recover, 1, "MISSING: all API tokens, flows");
+    let told = ends(&format!("{recover} --yes"), 0, "MISSING: all API tokens, flows");
     assert!(told.contains("MISSING: all tasks of"), "{told}");
     let advice = told
         .lines()
@@ -93,11 +89,9 @@ async fn recover_names_what_its_node_lacks_and_its_advice_brings_it_back() {
     let (api, file) = (cluster.apis()[survivor], place.path("export.ndjson"));
     let others: Vec<usize> = (0..NODES).filter(|index| *index != survivor).collect();
     for &other in &others {
-        let lines = ends(
-            &export.replace("DIR", &cluster.data(other).display().to_string()),
-            0,
-            "tokens (1)",
-        );
+        let export = export.replace("DIR", &cluster.data(other).display().to_string());
+        let (code, lines, errors) = xcron(&export, &[]);
+        assert!(code == 0 || errors.contains("only other nodes have"), "{errors}");
         fs::write(&file, lines).expect("writable");
         ends(
             &format!("{import} {} --api {api}", file.display()),
@@ -106,7 +100,7 @@ async fn recover_names_what_its_node_lacks_and_its_advice_brings_it_back() {
         );
     }
     assert_eq!(
-        ends(&format!("export --api {api}"), 0, "paused: 1").lines().count(),
+        ends(&format!("export --tasks-only --api {api}"), 0, "").lines().count(),
         TASKS
     );
     // The hold is an entry of the log, so a node that joins has it too.

@@ -7,11 +7,11 @@ use serde_json::json;
 
 use super::get;
 use crate::flows::call;
-use crate::harness::cluster::Cluster;
-use crate::harness::command::ends;
+use crate::harness::cluster::{Cluster, free_address};
+use crate::harness::command::{ends, xcron};
 use crate::harness::node::Place;
 use crate::harness::sink::Sink;
-use crate::harness::{eventually, wall_secs};
+use crate::harness::{eventually, wall_ms, wall_secs};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_restore_of_one_backup_has_higher_generations() {
@@ -30,6 +30,7 @@ async fn each_restore_of_one_backup_has_higher_generations() {
             "restored",
         );
         node = place.node().set("groups", 1).start().await;
+        call(&mut node.client(), Method::POST, "/v1/cluster/resume-firing", json!({})).await;
         call(&mut node.client(), Method::POST, "/v1/tasks/t/run", json!({})).await;
         sink.wait_for("t", runs).await;
     }
@@ -38,7 +39,7 @@ async fn each_restore_of_one_backup_has_higher_generations() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hold_lasts_through_joins_and_restarts_until_firing_is_resumed() {
+async fn the_hold_of_a_restore_lasts_through_joins_and_restarts_until_firing_is_resumed() {
     const TASKS: usize = 24;
     let (place, sink) = (Place::new(), Sink::start().await);
     let node = place.node().set("groups", 1).start().await;
@@ -50,7 +51,7 @@ async fn a_hold_lasts_through_joins_and_restarts_until_firing_is_resumed() {
     fs::create_dir_all(cluster.data(0)).expect("writable");
     cluster.wipe(0);
     let restore = format!(
-        "backup restore {backup} --groups 16 --hold-runs --data {}",
+        "backup restore {backup} --groups 16 --data {}",
         cluster.data(0).display()
     );
     ends(&restore, 0, "resume-runs");
@@ -174,4 +175,41 @@ async fn the_time_of_the_last_backup_is_a_metric_that_outlasts_a_restart() {
         "",
         "it is no flow"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_chat_hears_of_a_hold_that_is_forgotten() {
+    let (place, sink) = (Place::new(), Sink::start().await);
+    let node = place.node().set("groups", 1).start().await;
+    let chat = json!({"kind": "slack", "url": sink.url("/ok/chat")});
+    call(&mut node.client(), Method::PUT, "/v1/channels/chat", chat).await;
+    call(
+        &mut node.client(),
+        Method::PUT,
+        "/v1/alerts/all",
+        json!({"channels": ["chat"]}),
+    )
+    .await;
+
+    let (backup, data) = (place.path("backup").display().to_string(), place.path("restored"));
+    ends(&format!("backup create {backup} --api {}", node.address()), 0, "saved");
+    node.kill();
+    ends(
+        &format!("backup restore {backup} --data {}", data.display()),
+        0,
+        "on hold",
+    );
+
+    // This is how the demo runs a data directory on the test clock.
+    let (api, now) = (free_address(), xcron_types::instant::rfc3339_ms(wall_ms()));
+    let mut dev = tokio::process::Command::new(env!("CARGO_BIN_EXE_xcron"));
+    dev.args(["dev", "--clock", &now, "--port", &api.port().to_string(), "--demo-data"]);
+    let _restored = dev.arg(&data).kill_on_drop(true).spawn().expect("it starts");
+
+    eventually("the chat has the command", async || {
+        xcron(&format!("clock advance --by 1m --api {api}"), &[]);
+        let mut messages = sink.arrivals().into_iter();
+        messages.find(|message| String::from_utf8_lossy(&message.body).contains("xcron cluster resume-runs"))
+    })
+    .await;
 }

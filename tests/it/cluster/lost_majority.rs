@@ -91,7 +91,8 @@ async fn exports_of_killed_members_have_every_acknowledged_task() {
     let mut copies: BTreeMap<String, usize> = BTreeMap::new();
     for node in 0..NODES {
         let export = xcron(&["export"], &cluster.data(node));
-        assert!(export.status.success(), "{}", said(&export));
+        let lacks_groups = said(&export).contains("only other nodes have");
+        assert_eq!(export.status.success(), !lacks_groups, "{}", said(&export));
         let again = xcron(&["export"], &cluster.data(node));
         assert_eq!(
             sorted(&export),

@@ -56,7 +56,7 @@ const LINES: &str = "\
     import tasks.ndjson
     import --from crontab crontab --to URL --timezone UTC --paused --yes
     task delete imported
-    import --undelete tasks.ndjson
+    import --undelete tasks.ndjson --include-deleted-by-id
     calendar set cn --weekend sat,sun
     calendar import cn days.txt
     calendar list

@@ -101,7 +101,7 @@ async fn a_dry_run_shows_the_time_of_each_delete_and_writes_nothing() {
     );
     backup.revive(
         "--dry-run --deleted-until 2027-01-01T00:05:00Z",
-        0,
+        1,
         "bulk  not selected",
     );
     assert_eq!(setup.types("task list -o id", 0, ""), "");
@@ -114,10 +114,11 @@ async fn a_payment_wins_before_the_mistake_after_it_and_after_the_undo() {
     setup.types("task delete t-before", 0, "");
     delete_all(&setup);
     setup.types("task delete t-between", 0, "");
+    backup.revive("--dry-run", 1, "1 deleted again, 1 deleted by id, 2 to revive");
     backup.revive("--only-bulk --include-deleted-again --dry-run", 0, "3 to revive");
     backup.revive("--only-bulk", 0, "1 deleted again, 1 not selected, 2 revived");
     setup.types("task delete t-after", 0, "");
-    backup.revive("--prefix t-after", 1, "1 changed");
+    backup.revive("--prefix t-after --include-deleted-by-id", 1, "1 changed");
     setup.advance("1h");
     assert_eq!(sent(&setup), ["t-open"]);
 }
@@ -230,7 +231,7 @@ async fn an_open_failure_returns_with_its_task() {
     let setup = Setup::with_failed_day().await;
     let backup = Backup::of(&setup);
     setup.types("task delete clearing", 0, "");
-    backup.revive("", 0, "1 revived");
+    backup.revive("--include-deleted-by-id", 0, "1 revived");
     setup.types("task retry clearing --wait", 0, "delivered");
     assert_eq!(setup.days("clearing"), ["0101", "0102", "0103", "0101"]);
 }
@@ -273,6 +274,15 @@ async fn without_a_tombstone_every_run_since_the_backup_is_in_doubt() {
     setup.advance("1d");
     assert_eq!(sent(&setup), ["t-ahead", "t-daily"]);
     assert_eq!(setup.days("t-daily"), ["0103"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forgotten_task_does_not_return_without_its_failure() {
+    let setup = Setup::with_failed_day().await;
+    let backup = Backup::of(&setup);
+    let other = Setup::new().await;
+    let undelete = format!("import --undelete {}", backup.place.path("export").display());
+    other.types(&format!("{undelete} --include-forgotten"), 1, "without --undelete");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -94,7 +94,10 @@ async fn an_undelete_doubts_only_the_run_that_was_sent() {
     std::fs::write(place.path("export"), node.types("export --all", 0, "")).expect("writable");
     node.call(Method::DELETE, "/v1/tasks/t", Value::Null).await;
     node.types(
-        &format!("import --undelete {}", place.path("export").display()),
+        &format!(
+            "import --undelete {} --include-deleted-by-id",
+            place.path("export").display()
+        ),
         0,
         "revived",
     );
@@ -134,6 +137,7 @@ async fn the_chain_continues_in_a_restored_cluster() {
     std::fs::copy(place.data().join("secret"), data.join("secret")).expect("the secret is copied");
 
     let node = Launch::new(&data, &place.path("restored.log")).start().await;
+    call(&mut node.client(), Method::POST, "/v1/cluster/resume-firing", json!({})).await;
     report(&mut node.client(), &sink.of("t")[0], "succeeded").await;
     let runs = sink.wait_for("t", 2).await;
     assert_ne!(runs[0].fire, runs[1].fire);

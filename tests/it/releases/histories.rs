@@ -31,7 +31,7 @@ async fn a_restore_chooses_the_same_history(fixture: Fixture) {
 
         ends(&restore, 0, "");
         let mut ids = Vec::new();
-        for line in ends(&format!("export {data}"), 0, "").lines() {
+        for line in ends(&format!("export --tasks-only {data}"), 0, "").lines() {
             let line: Value = line.parse().expect("JSON");
             ids.push(text_of(&line["task"]["id"]).to_owned());
         }

@@ -118,14 +118,17 @@ impl Upgraded {
 
     async fn from_backup(fixture: Fixture) -> Self {
         fixture.restore("ongoing-backup");
-        Self::start(fixture).await
+        Self::start_restored(fixture).await
     }
 
-    async fn from_continuous_backup(mut fixture: Fixture) -> Self {
+    async fn from_continuous_backup(fixture: Fixture) -> Self {
         fixture.unpack("ongoing-follow");
         let [backup, data] = ["ongoing-follow", "n1"].map(|name| fixture.place.path(name).display().to_string());
         fixture.run(&format!("backup restore {backup} --data {data} --until latest"));
+        Self::start_restored(fixture).await
+    }
 
+    async fn start_restored(mut fixture: Fixture) -> Self {
         let receiver = Receiver::start().await;
         let nodes = vec![fixture.start_restored().await];
         Self {

@@ -196,7 +196,7 @@ fn exports(fixture: &Fixture, node: &Node, is_wanted: fn(&str) -> bool) {
 async fn a_backup_is_restored(mut fixture: Fixture) {
     fixture.restore("backup");
     ledgers::allow_for_restore(&mut fixture);
-    let node = &fixture.start().await[0];
+    let node = &fixture.start_restored().await;
     fixture.is_answered_by(node).await;
     goes_on(&fixture, node, Source::Backup).await;
 }

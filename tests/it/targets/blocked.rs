@@ -204,7 +204,7 @@ async fn a_delete_of_a_task_with_a_blocked_address_can_be_undone() {
     std::fs::write(&export, node.command("export", &node.token)).expect("writable");
     node.command("task delete old", &node.token);
 
-    let undelete = format!("import --undelete {}", export.display());
+    let undelete = format!("import --undelete {} --include-deleted-by-id", export.display());
     node.command(&undelete, &node.token);
     node.call(Method::GET, "/v1/tasks/old", json!({})).await;
 }

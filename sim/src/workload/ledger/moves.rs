@@ -1,6 +1,6 @@
 //! Takes the ledger to a new cluster on the same machines, by an import or by a restore. Its jobs go on meanwhile.
 //!
-//! The commands need real sockets and files, so their steps are repeated here, with the product's routes, import plan and store.
+//! The commands need real sockets and files, so their steps are repeated here, with the product's routes and store.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use std::time::Duration;
 use hyper::Method;
 use xcron_cluster::raft::recover::found_restored;
 use xcron_core::backup::{BackupPart, restored_generation};
-use xcron_core::export::{Overdue, ReadLine, plan};
+use xcron_core::export::{ImportPlan, ReadLine};
 use xcron_runtime::clock::SystemClock;
 use xcron_storage::identity::{self, Identity, IdentityStore};
 use xcron_storage::store::{GroupStore, Kv};
@@ -18,12 +18,11 @@ use xcron_types::id::{GroupCount, GroupId};
 use crate::dice::SeededEntropy;
 use crate::disk::SimKv;
 use crate::stage::Act;
-use crate::workload::ledger::{Accountant, SETTLED_MS};
+use crate::workload::ledger::Accountant;
 
 impl Accountant {
     /// Exports the tasks, and imports them into an empty cluster.
     pub async fn export_and_import(&mut self) -> anyhow::Result<()> {
-        let exported_ms = self.now_ms();
         let export = String::from_utf8(self.client.download("/v1/export").await.concat())?;
         self.read().await;
         self.lose_cluster("Import").await;
@@ -36,19 +35,13 @@ impl Accountant {
             .unwrap_or_default();
         anyhow::ensure!(raised["generation"].is_u64(), "{raised}");
         for line in export.lines() {
-            let plan = plan(&ReadLine::from_json(line.as_bytes())?, Overdue::Skip, self.now_ms())?;
-            let task = plan.task.expect("it is recurring");
-            let body = task.with_original().unwrap_or(task.definition);
+            let id = ImportPlan::of(&ReadLine::from_json(line.as_bytes())?)?.id;
             let response = self
                 .client
-                .ask_for(Method::POST, "/v1/tasks", body)
+                .ask_for(Method::POST, &format!("/v1/tasks/{id}/import"), line.to_owned())
                 .await
                 .unwrap_or_default();
-            anyhow::ensure!(response["id"] == task.id, "{response}");
-            if !plan.losses.is_empty() {
-                let dues = exported_ms - SETTLED_MS..self.now_ms();
-                self.stage.recorder.lock().ledger.left_behind.push((task.id, dues));
-            }
+            anyhow::ensure!(response["id"] == id, "{response}");
         }
         Ok(())
     }

@@ -105,7 +105,7 @@ impl<V: View> Decider<'_, V> {
             checked: delete_to_undo,
             continuation,
             stamp: self.idempotency_stamp(),
-            expire_ms: self.undeleted_expire_ms(&task.definition),
+            expire_ms: self.expire_ms_with_failures(&task.definition),
         };
         Ok(Op::Lifecycle(LifecycleOp::Undelete(Box::new(undelete))))
     }
@@ -143,9 +143,9 @@ impl<V: View> Decider<'_, V> {
         Ok(planner.plan(&task.definition, exported))
     }
 
-    /// When an undeleted task expires if it has no run left. The undelete may record failures, so the task stays at
-    /// least as long as those are kept.
-    fn undeleted_expire_ms(&self, definition: &Definition) -> u64 {
+    /// When an undeleted or imported task expires if it has no run left. It may have failures, so it stays at least as
+    /// long as those are kept.
+    pub(super) fn expire_ms_with_failures(&self, definition: &Definition) -> u64 {
         let retention_ms = definition.retention_ms.unwrap_or(self.at.retention_ms);
         self.at.now_ms.saturating_add(retention_ms.max(FAILED_MS_MAX))
     }

@@ -54,7 +54,9 @@ impl<V: View> Decider<'_, V> {
             } => self.position(*due_ms, *restarts_since_ms, state),
             Intent::DeleteIfUnsent(condition) => self.delete_if_unsent(*condition, state),
             Intent::Resolve(fire, note) => self.resolve(*fire, note, state),
-            Intent::WithOpenRuns(..) | Intent::Restarting(_) => unreachable!("`bare` removes these"),
+            Intent::WithOpenRuns(..) | Intent::Restarting(_) | Intent::Import(..) => {
+                unreachable!("`bare` removes these")
+            }
             Intent::Touch(when) => self.touch(*when, state),
             Intent::Backfill { from_ms, to_ms } => self.backfill(*from_ms, *to_ms, state),
             Intent::Redrive(fire) => self.redrive(*fire, state),

@@ -465,7 +465,7 @@ fn a_rerun_whose_202_was_lost_is_not_taken_for_the_job_before() {
 fn an_import_does_not_start_a_running_job_again() {
     let mut leader = one_shot(false);
     leader.start();
-    let text = crate::export::text(&leader.task, &leader.state()).expect("it is exported");
+    let text = crate::export::text(&leader.task, &leader.state(), None).expect("it is exported");
     let line: serde_json::Value = serde_json::from_str(&text).expect("JSON");
     let state = &line["state"];
     assert_eq!((&state["life"], &state["open_runs"]), (&"finished".into(), &1.into()));

@@ -8,12 +8,11 @@ use super::*;
 use crate::apply::{Batch, GroupState, View};
 use crate::due::{Rules, due_attempts};
 use crate::export::text;
-use crate::intent::{Intent, Rejection, Request, When, rehearse_over};
+use crate::intent::{Rejection, Request, When, rehearse_over};
 use crate::op::{AttemptResult, FireRef, Op, Settle};
 use crate::reason::Reason;
-use crate::stored;
-use crate::task::{Definition, Task, TaskState, TaskView, Trigger};
-use xcron_types::id::{TaskId, TaskKey};
+use crate::task::{Task, TaskState, TaskView, Trigger};
+use xcron_types::id::TaskKey;
 
 /// 2027-01-01T00:00:00Z.
 const START_MS: u64 = 1_798_761_600_000;
@@ -69,11 +68,6 @@ impl Alone {
         Ok(())
     }
 
-    fn pause(&mut self, now_ms: u64) -> Result<(), Rejection> {
-        let (until_ms, note) = (None, "why".to_owned());
-        self.act(Intent::Pause { until_ms, note }, now_ms)
-    }
-
     /// Makes the schedule's next run with this result, if it starts by `until_ms`. Returns when it starts.
     fn fire(&mut self, result: AttemptResult, until_ms: u64) -> Option<u64> {
         let TaskView { task, state } = &self.0;
@@ -116,33 +110,21 @@ impl Alone {
         runs.take(RUNS_COMPARED).collect()
     }
 
-    fn planned(&self, overdue: Overdue, now_ms: u64) -> ImportPlan {
-        let text = text(&self.0.task, &self.0.state).expect("JSON");
+    fn line(&self, now_ms: u64) -> String {
+        let text = text(&self.0.task, &self.0.state, Some(now_ms)).expect("JSON");
         assert_eq!(
             text.find(xcron_types::text::is_control),
             Some(text.len() - 1),
             "one line: {text}"
         );
-        plan(&serde_json::from_str(&text).expect("a line"), overdue, now_ms).expect("a plan")
+        text
     }
-}
 
-fn imported(task: &PlannedTask, now_ms: u64) -> Result<Alone, Rejection> {
-    let mut copy = match (
-        Alone::create(&task.definition, &task.namespace, now_ms),
-        &task.when_past,
-    ) {
-        (Err(Rejection::Past { .. }), Some(other)) => Alone::create(other, &task.namespace, now_ms)?,
-        (created, _) => created?,
-    };
-    copy.pause(now_ms)?;
-    for at_ms in &task.touches {
-        copy.act(Intent::Touch(When::At(*at_ms)), now_ms)?;
+    fn import(&self, line: &str, runs_overdue: bool, now_ms: u64) -> Result<Self, Rejection> {
+        let id = &self.0.task.id;
+        let request = ImportRequest::read(line.as_bytes(), id, runs_overdue, now_ms).map_err(Rejection::Invalid)?;
+        write(id.clone(), None, request.into_intent(), now_ms)
     }
-    if task.pause.is_none() {
-        copy.act(Intent::Resume, now_ms)?;
-    }
-    Ok(copy)
 }
 
 /// Each of the members with a chance of one half, and a comma before it.
@@ -240,17 +222,6 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
     proptest::collection::vec(step, 0..7)
 }
 
-/// The definition without what says when it is due.
-fn content(task: &Alone) -> Definition {
-    let (definition, blank) = (task.0.task.definition.clone(), crate::task::testing::once(0, ""));
-    let (schedule, bounds) = (blank.schedule, blank.bounds);
-    Definition {
-        schedule,
-        bounds,
-        ..definition
-    }
-}
-
 proptest! {
     #![proptest_config(ProptestConfig { cases: 1_500, rng_seed: RngSeed::Fixed(34), failure_persistence: None, ..ProptestConfig::default() })]
 
@@ -269,41 +240,19 @@ proptest! {
             // Also a run that only waits for its jitter.
             while source.fire(AttemptResult::Delivered, now_ms + source.0.state.delay_ms).is_some() {}
         }
-        let (plan, mut wanted) = (source.planned(Overdue::Skip, now_ms), source.clone().runs(now_ms));
-        let Some(task) = &plan.task else {
-            prop_assert_eq!(wanted, [0_u64; 0], "only a task without runs is left out");
-            return Ok(());
-        };
-        let copy = imported(task, now_ms).expect("whatever is exported can be imported");
-        prop_assert_eq!(&copy.0.task.id, &source.0.task.id);
-        prop_assert_eq!(copy.0.state.pause.is_some(), source.0.state.pause.is_some());
-        let is_periodic = |task: &Alone| task.0.task.definition.schedule.is_periodic();
-        if is_periodic(&copy) == is_periodic(&source) {
-            prop_assert_eq!(content(&copy), content(&source));
-        } else {
-            prop_assert_eq!(content(&copy).callback, content(&source).callback);
+
+        let (line, wanted) = (source.line(now_ms), source.clone().runs(now_ms));
+        let plan = ImportPlan::of(&ReadLine::from_json(line.as_bytes()).expect("a line")).expect("a plan");
+        prop_assert!(plan.is_imported || wanted.is_empty(), "only a task without runs is left out");
+
+        let copy = source.import(&line, false, now_ms).expect("whatever is exported can be imported");
+        let mut definition = source.0.task.definition.clone();
+        if !definition.schedule.is_periodic() {
+            definition.schedule = copy.0.task.definition.schedule.clone();
         }
-        let delay_ms = source.0.state.delay_ms;
-        let mut runs = copy.runs(now_ms);
-        match plan.losses[..] {
-            // Both run as soon as they are resumed.
-            [] if !is_periodic(&source) => {
-                for at_ms in wanted.iter_mut().chain(&mut runs) {
-                    *at_ms = now_ms.max(*at_ms - delay_ms);
-                }
-            }
-            [] => {}
-            [Loss::DisplacedRun] => {
-                let timetable = source.0.task.timetable().expect("valid").expect("periodic");
-                if wanted.len() > 1 {
-                    let displaced_ms = wanted.remove(1) - delay_ms;
-                    prop_assert_eq!(Some(displaced_ms), timetable.next_after(now_ms), "only the next regular run");
-                }
-                runs.truncate(wanted.len());
-            }
-            _ => prop_assert!(false, "{:?}", plan.losses),
-        }
-        prop_assert_eq!(runs, wanted);
+        prop_assert_eq!(&copy.0.task.definition, &definition);
+        prop_assert_eq!(&copy.0.state.pause, &source.0.state.pause);
+        prop_assert_eq!(copy.runs(now_ms), wanted);
     }
 }
 
@@ -312,57 +261,50 @@ fn created(schedule: &str) -> Alone {
     Alone::create(&json, "default", START_MS).expect("valid")
 }
 
-/// The runs of the copy; `None` if it is refused because its instant has passed.
-fn runs_after_import(source: &Alone, overdue: Overdue, now_ms: u64) -> Option<Vec<u64>> {
-    match imported(&source.planned(overdue, now_ms).task.expect("it has a run"), now_ms) {
-        Err(Rejection::Past { .. }) => None,
-        copy => Some(copy.expect("valid").runs(now_ms)),
-    }
+#[test]
+fn a_timer_that_has_come_due_since_the_export_runs_only_on_request() {
+    let source = created(r#""schedule":{"after":"1m"}"#);
+    let (line, now_ms) = (source.line(START_MS), START_MS + 11 * MINUTE);
+    let refused = source.import(&line, false, now_ms).err();
+    assert_eq!(refused, Some(Rejection::Past { now_ms }));
+
+    let copy = source.import(&line, true, now_ms).expect("it is wanted");
+    assert_eq!(copy.runs(now_ms), [START_MS + MINUTE]);
 }
 
 #[test]
-fn an_overdue_one_shot_fires_at_once_if_that_is_wanted_and_its_grace_allows() {
-    let source = created(r#""schedule":{"after":"1m"},"misfire":{"grace":"10m"}"#);
-    let (late_ms, too_late_ms) = (START_MS + 11 * MINUTE, START_MS + 12 * MINUTE);
-    assert_eq!(runs_after_import(&source, Overdue::Skip, late_ms), None);
-    assert_eq!(runs_after_import(&source, Overdue::Fire, late_ms), Some(vec![late_ms]));
-    assert_eq!(runs_after_import(&source, Overdue::Fire, too_late_ms), None);
-    assert_eq!(
-        runs_after_import(&source, Overdue::Fire, START_MS),
-        Some(vec![START_MS + MINUTE])
-    );
+fn at_most_once_runs_since_the_export_are_in_doubt() {
+    let source = created(r#""schedule":{"every":"1m"},"delivery":"at_most_once""#);
+    let copy = source.import(&source.line(START_MS), false, START_MS + 500 * MINUTE);
+    let state = copy.expect("valid").0.state;
+
+    assert_eq!(state.open_failures(), 500);
+    assert_eq!(state.next_due_ms, Some(START_MS + 501 * MINUTE));
 }
 
 #[test]
-fn a_one_shot_that_waits_for_a_retry_is_overdue_and_does_not_count_down_again() {
-    let mut source = created(r#""schedule":{"after":"1h"}"#);
-    let now_ms = source
-        .fire(AttemptResult::Retry { at_ms: u64::MAX }, u64::MAX)
-        .expect("a run")
-        + MINUTE;
-    assert_eq!(runs_after_import(&source, Overdue::Skip, now_ms), None);
-    assert_eq!(runs_after_import(&source, Overdue::Fire, now_ms), Some(vec![now_ms]));
-    assert_eq!(source.planned(Overdue::Fire, now_ms).losses, []);
-}
-
-#[test]
-fn a_one_shot_that_has_fired_is_not_imported_for_an_open_manual_run() {
-    let mut source = created(r#""schedule":{"after":"1h"}"#);
-    let now_ms = source.fire(AttemptResult::Delivered, u64::MAX).expect("a run") + MINUTE;
-    source.act(Intent::Run, now_ms).expect("allowed");
-    let plan = source.planned(Overdue::Fire, now_ms);
-    assert_eq!((plan.task, plan.losses), (None, vec![Loss::OpenRuns]));
-}
-
-#[test]
-fn open_and_missed_runs_of_a_periodic_task_are_named() {
+fn runs_that_no_task_could_have_are_refused() {
     let mut source = created(r#""schedule":{"every":"1h"}"#);
-    let now_ms = source
-        .fire(AttemptResult::Retry { at_ms: u64::MAX }, u64::MAX)
-        .expect("a run");
-    assert_eq!(source.planned(Overdue::Skip, now_ms).losses, [Loss::OpenRuns]);
-    let losses = source.planned(Overdue::Skip, now_ms + 61 * MINUTE).losses;
-    assert_eq!(losses, [Loss::OpenRuns, Loss::MissedRun]);
+    let now_ms = source.fire(AttemptResult::Failed, u64::MAX).expect("a run");
+    source.0.state.failed[0].revision = 2;
+
+    let refused = source.import(&source.line(now_ms), false, now_ms);
+    assert!(matches!(refused, Err(Rejection::Invalid(_))), "{refused:?}");
+}
+
+#[test]
+fn the_runs_of_a_line_keep_their_bytes() {
+    let mut source = created(r#""schedule":{"every":"1h"}"#);
+    source.fire(AttemptResult::Failed, u64::MAX).expect("a run");
+    let at_ms = START_MS + 200 * MINUTE;
+    let now_ms = source.fire(AttemptResult::Retry { at_ms }, u64::MAX).expect("a run");
+
+    let line = source.line(now_ms);
+    let line = ReadLine::from_json(line.as_bytes()).expect("a line");
+    assert_eq!(
+        line.runs.as_deref(),
+        Some("AQAAAgIAAQAAAAAAAAABgOLm96w0AAACAQGA3ov6rDQFAQAAAYCFi/asNAAAAQEBAQUBgIWL9qw0AAA=")
+    );
 }
 
 #[test]
