@@ -24,6 +24,7 @@ use xcron_core::features::alerts::rule::Rule;
 use xcron_core::features::alerts::rules::rule_id;
 use xcron_core::features::alerts::shared::SharedOp;
 use xcron_core::features::alerts::successes::{Successes, targets_of};
+use xcron_core::features::overdue::assess::has_overdue_work;
 use xcron_core::flow::parts_of;
 use xcron_types::health::HealthFinding;
 use xcron_types::id::{Namespace, NodeId, TaskId};
@@ -355,7 +356,10 @@ impl<'a> Review<'a> {
 
         for read in join_all(reads).await {
             match read {
-                Ok(Ok(view)) => observations.add_task(&view, mailbox.rule, self.api.clock.wall_ms()),
+                Ok(Ok(view)) => {
+                    let now_ms = self.api.clock.wall_ms();
+                    observations.add_task(&view, mailbox.rule, now_ms, || has_overdue_work(&view, now_ms));
+                }
                 // The task was deleted, so it has no state that could keep its incident open.
                 Ok(Err(Failed::Rejected(_))) => {}
                 // The read has failed or timed out, so the task may still be in trouble. This marks all of

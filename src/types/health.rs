@@ -158,6 +158,7 @@ impl FindingKind {
 /// One entry of the health report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "the fields of the API")]
 pub struct HealthFinding {
     /// The kind of problem.
     pub kind: FindingKind,

@@ -15,7 +15,7 @@ use crate::incidents::{Subscription, subscriptions};
 use crate::v1::channels::wait_for_shared_slot;
 use xcron_core::directory::Directory;
 use xcron_core::features::alerts::message::{AlertMessage, EventDigest};
-use xcron_core::features::alerts::paging::{Page, PageState};
+use xcron_core::features::alerts::paging::{IncidentPage, PageState};
 use xcron_types::cluster::ClusterStatus;
 use xcron_types::id::{FireId, GroupId, NodeHex, NodeId, TaskKey};
 use xcron_types::instant::duration;
@@ -257,7 +257,7 @@ async fn send_outage_notice(
     };
     // Every node gives the page the same key, so that a pager opens one alert even if both sides of a partition send.
     let page_name = format!("{key}/{:?}/majority", subscription.mailbox_id.rule.0);
-    let page = Page::untracked(&page_name, state, "the cluster has lost its majority", &text);
+    let page = IncidentPage::untracked(&page_name, state, "the cluster has lost its majority", &text);
     let open_incidents = u64::from(state == PageState::Open);
     message.set_notice(text, open_incidents);
     message.attach_pages(&[page]);

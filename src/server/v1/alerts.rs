@@ -170,16 +170,6 @@ fn redact(stored: &mut KeptMessage, redaction: Redaction) {
     }
 }
 
-/// Sends the changed alert rules to every Raft group, and returns the groups that did not confirm.
-pub(super) async fn send_to_all_groups(request: &ResourceRequest) -> Result<Vec<u16>, ApiError> {
-    let api = &request.api;
-    let spreading = async {
-        let directory = api.directory.newest().await.ok()?;
-        Some(api.alerts.spread_rules(&directory).await)
-    };
-    request.await_unconfirmed_groups(spreading).await
-}
-
 /// Keeps a rule from reporting the cluster's problems, for a caller whose token is limited to one namespace. Fails if
 /// the rule asks for them explicitly.
 fn exclude_cluster_alerts(rule: &mut Rule, request: &ResourceRequest) -> Result<(), Invalid> {
@@ -314,12 +304,12 @@ impl ApiResource for Rule {
 
     async fn after_write(&self, request: &ResourceRequest, response: &mut Alert) -> Result<(), ApiError> {
         fallback_rule::delete_if_replaced(request, self).await?;
-        response.unconfirmed_groups = send_to_all_groups(request).await?;
+        response.unconfirmed_groups = request.spread_alert_rules().await?;
         Ok(())
     }
 
     async fn delete(request: &ResourceRequest) -> Result<Vec<u16>, ApiError> {
         request.edit(Self::remove(request.resource_key())).await?;
-        send_to_all_groups(request).await
+        request.spread_alert_rules().await
     }
 }

@@ -167,6 +167,15 @@ impl ResourceRequest {
         Ok(lacking.into_iter().map(|group| group.0).collect())
     }
 
+    /// Sends the changed alert rules to every Raft group, and returns the groups that did not confirm.
+    pub(crate) async fn spread_alert_rules(&self) -> Result<Vec<u16>, ApiError> {
+        let spreading = async {
+            let directory = self.api.directory.newest().await.ok()?;
+            Some(self.api.alerts.spread_rules(&directory).await)
+        };
+        self.await_unconfirmed_groups(spreading).await
+    }
+
     /// Makes the edit, or says what in the directory prevents it.
     pub(crate) async fn edit(&self, edit: Edit) -> Result<(), ApiError> {
         self.check(&edit)?;

@@ -4,7 +4,6 @@
 //! deleted once another rule does so for all tasks. If its channel is deleted, it moves to the next one.
 
 use crate::http::ApiError;
-use crate::v1::alerts::send_to_all_groups;
 use crate::v1::directory::{ResourceRequest, newest};
 use crate::v1::resource::ApiResource;
 use xcron_core::directory::resource::Resource;
@@ -108,6 +107,6 @@ async fn request_for_rule(request: &ResourceRequest) -> Result<ResourceRequest, 
 async fn store(request: &ResourceRequest, rule: Rule) -> Result<(), ApiError> {
     let now_ms = request.api.clock.wall_ms();
     request.edit(rule.put(request.resource_key(), now_ms)).await?;
-    send_to_all_groups(request).await?;
+    request.spread_alert_rules().await?;
     Ok(())
 }

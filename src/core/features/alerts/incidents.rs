@@ -46,7 +46,6 @@ use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
 use crate::features::alerts::message::EventDigest;
 use crate::features::alerts::rows::{Mailbox, MailboxId};
 use crate::features::alerts::sending::{has_passed, repeat_due_ms};
-use crate::features::alerts::shared::SharedOp;
 
 mod entry;
 mod evidence;
@@ -117,25 +116,6 @@ impl IncidentUpdate {
             mailbox,
             log,
             notice: notice.map(|notice| (notice.text(), notice.open_count())),
-        }
-    }
-
-    /// The operation that stores the update, and who may read its `notice`. Until the cluster `is_upgraded`, that fact
-    /// cannot be stored, so only operators may.
-    pub fn into_op(self, notice: Option<&Notice>, is_upgraded: bool) -> SharedOp {
-        if is_upgraded && notice.is_some_and(|notice| notice.is_for_team) {
-            SharedOp::UpdateTeamIncidents(Box::new(self))
-        } else {
-            SharedOp::UpdateIncidents(Box::new(self))
-        }
-    }
-
-    /// Like [`Self::into_op`] in an upgraded cluster, but also stores the pages that go with the notice.
-    pub fn into_op_with_pages(self, notice: &Notice, mailbox: &Mailbox) -> SharedOp {
-        SharedOp::UpdateIncidentsAndPages {
-            update: Box::new(self),
-            is_for_team: notice.is_for_team,
-            pages: mailbox.pages_for(&notice.listed_incidents()),
         }
     }
 }

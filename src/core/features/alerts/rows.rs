@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
 use crate::features::alerts::message::{AlertMessage, EventDigest};
-use crate::features::alerts::paging::Page;
+use crate::features::alerts::paging::IncidentPage;
 use crate::features::alerts::rules::{GroupRule, RuleSet, home_of};
 use crate::stored::{RecordError, Sections};
 use crate::task::RuleId;
@@ -137,7 +137,7 @@ pub struct Mailbox {
     pub failure: Option<SendFailure>,
     /// The incidents that a pager or a webhook knows as open, or gets with `message`.
     #[serde(skip)]
-    pub pages: Vec<Page>,
+    pub pages: Vec<IncidentPage>,
 }
 
 const PAGES_SECTION: u8 = 1;

@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
-use crate::features::alerts::incidents::IncidentUpdate;
+use crate::features::alerts::incidents::{IncidentUpdate, Notice};
 use crate::features::alerts::message::EventDigest;
-use crate::features::alerts::paging::Page;
-use crate::features::alerts::rows::{BatchNumber, MailboxId};
+use crate::features::alerts::paging::IncidentPage;
+use crate::features::alerts::rows::{BatchNumber, Mailbox, MailboxId};
 use crate::features::alerts::rules::home_of;
 use crate::task::RuleId;
 use xcron_types::id::{FireId, TaskKey};
@@ -101,7 +101,7 @@ pub enum SharedOp {
     UpdateIncidentsAndPages {
         update: Box<IncidentUpdate>,
         is_for_team: bool,
-        pages: Vec<Page>,
+        pages: Vec<IncidentPage>,
     },
     /// Records that a pager has accepted the page with this key, and that the message has further pages.
     PageSent {
@@ -109,4 +109,25 @@ pub enum SharedOp {
         message: FireId,
         key: u64,
     },
+}
+
+impl IncidentUpdate {
+    /// The operation that stores the update, and who may read its `notice`. Until the cluster `is_upgraded`, that fact
+    /// cannot be stored, so only operators may.
+    pub fn into_op(self, notice: Option<&Notice>, is_upgraded: bool) -> SharedOp {
+        if is_upgraded && notice.is_some_and(|notice| notice.is_for_team) {
+            SharedOp::UpdateTeamIncidents(Box::new(self))
+        } else {
+            SharedOp::UpdateIncidents(Box::new(self))
+        }
+    }
+
+    /// Like [`Self::into_op`] in an upgraded cluster, but also stores the pages that go with the notice.
+    pub fn into_op_with_pages(self, notice: &Notice, mailbox: &Mailbox) -> SharedOp {
+        SharedOp::UpdateIncidentsAndPages {
+            update: Box::new(self),
+            is_for_team: notice.is_for_team,
+            pages: mailbox.pages_for(&notice.listed_incidents()),
+        }
+    }
 }

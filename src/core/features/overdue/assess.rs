@@ -8,7 +8,7 @@ use crate::features::overdue::item::{Cause, Resumption, UnfinishedWork};
 use crate::features::periods::owed::unfinished_periods;
 use crate::flow::parts_of;
 use crate::retry::RetryPlan;
-use crate::task::{FireKey, Life, LiveFire, Outcome, Phase, Task, TaskState, Trigger};
+use crate::task::{FireKey, Life, LiveFire, Outcome, Phase, Task, TaskState, TaskView, Trigger};
 use xcron_schedule::steps;
 use xcron_types::id::TaskId;
 
@@ -382,4 +382,10 @@ fn last_client_request_ms(state: &TaskState, until_ms: Option<u64>) -> Option<u6
     request_times
         .filter(|request_ms| until_ms.is_none_or(|until_ms| *request_ms <= until_ms))
         .max()
+}
+
+/// Whether the task has overdue work, judged without the states of flows.
+pub fn has_overdue_work(view: &TaskView, now_ms: u64) -> bool {
+    let context = OverdueContext::new(now_ms, Arc::default());
+    Assessment::new(Some(&view.task), &view.state, &context).overdue_count() > 0
 }

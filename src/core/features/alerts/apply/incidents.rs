@@ -6,7 +6,7 @@ use crate::apply::{Batch, View};
 use crate::auxiliary::AuxKey;
 use crate::features::alerts::incidents::{IncidentLog, IncidentUpdate};
 use crate::features::alerts::message::{AlertMessage, Readers};
-use crate::features::alerts::paging::Page;
+use crate::features::alerts::paging::IncidentPage;
 use crate::features::alerts::rows::{Mailbox, MailboxId, allocate_message_id};
 use crate::features::alerts::rules::GroupRule;
 
@@ -80,7 +80,7 @@ impl<V: View> Batch<'_, V> {
         &mut self,
         update: &IncidentUpdate,
         is_for_team: bool,
-        pages: &[Page],
+        pages: &[IncidentPage],
     ) -> Result<bool, V::Error> {
         let readers = if is_for_team { Readers::Team } else { Readers::Operators };
         if !self.update_incidents(update, readers)? {

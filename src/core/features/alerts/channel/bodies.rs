@@ -6,7 +6,7 @@ use crate::features::alerts::channel::ChannelKind;
 use crate::features::alerts::channel::escape::{sanitized, sanitized_line};
 use crate::features::alerts::channel::text::{render, url_encoded};
 use crate::features::alerts::message::AlertMessage;
-use crate::features::alerts::paging::{Page, PageState};
+use crate::features::alerts::paging::{IncidentPage, PageState};
 
 const DISCORD_CHARS_MAX: usize = 2_000;
 /// The flag of a Discord message that turns off previews of links.
@@ -82,7 +82,7 @@ pub fn pagerduty_event(message: &AlertMessage, routing_key: &str, dashboard: Opt
         None => {
             let rendered = render(message, ChannelKind::Email, None);
             let title = rendered.title.trim_start_matches("xcron: ");
-            Page::untracked(&message.id.to_string(), PageState::Happened, title, &rendered.text)
+            IncidentPage::untracked(&message.id.to_string(), PageState::Happened, title, &rendered.text)
         }
     };
 

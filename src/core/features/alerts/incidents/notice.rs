@@ -32,7 +32,7 @@ pub struct Notice {
     namespace: String,
     retry_command: Option<String>,
     /// Whether the notice was written from what the namespace's own tokens may see.
-    pub(super) is_for_team: bool,
+    pub(crate) is_for_team: bool,
     /// The number of events of each kind since the previous notice.
     events: BTreeMap<EventKind, u64>,
     now_ms: u64,
@@ -85,7 +85,7 @@ impl Notice {
     }
 
     /// The incidents that are not over, each with a paragraph that stands alone.
-    pub(super) fn listed_incidents(&self) -> Vec<ListedIncident> {
+    pub(crate) fn listed_incidents(&self) -> Vec<ListedIncident> {
         let mut incidents = Vec::new();
         for entry in self.entries.iter().filter(|entry| !entry.state.has_ended()) {
             let mut budget = NameBudget {

@@ -4,18 +4,15 @@ mod events;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
 use crate::features::alerts::channel::headline;
 use crate::features::alerts::coverage::{dead_channels, has_fallback_rule, is_unwatched};
 use crate::features::alerts::event;
 use crate::features::alerts::incidents::evidence::Evidence;
-use crate::features::alerts::incidents::part::counts_unlisted_tasks;
-use crate::features::alerts::incidents::subject::{Subject, is_absent_node, key};
+use crate::features::alerts::incidents::subject::{Subject, counts_unlisted_tasks, is_absent_node, key};
 use crate::features::alerts::incidents::totals::Overlap;
 use crate::features::alerts::message::{AlertEvent, EventDigest};
 use crate::features::alerts::sending::settings_hash;
-use crate::features::overdue::assess::{Assessment, OverdueContext};
 use crate::task::{Definition, RuleId, TaskState, TaskView, Trigger, Verdict};
 use xcron_types::cluster::ClusterProblem;
 use xcron_types::health::{FindingKind, FindingSeverity, HealthFinding};
@@ -328,7 +325,13 @@ impl Observations {
 
     /// Completes the observation about a task from its stored definition and state: its display name, whether its
     /// schedule has ended, and whether it has recovered. Does nothing if the task has no observation.
-    pub fn add_task(&mut self, TaskView { task, state }: &TaskView, rule: RuleId, now_ms: u64) {
+    pub fn add_task(
+        &mut self,
+        TaskView { task, state }: &TaskView,
+        rule: RuleId,
+        now_ms: u64,
+        has_overdue_work: impl FnOnce() -> bool,
+    ) {
         let subject = Subject::Task(self.key(task.id.namespace(), task.id.id()));
         let Some(observation) = self.by_subject.get_mut(&subject) else {
             return;
@@ -359,8 +362,7 @@ impl Observations {
 
         // A task that has not recovered keeps its incident open, even if the health report no longer mentions it.
         let may_be_unlisted = self.namespaces_with_unlisted_tasks.contains(task.id.namespace());
-        let context = OverdueContext::new(now_ms, Arc::default());
-        let is_unlisted = may_be_unlisted && Assessment::new(Some(task), state, &context).overdue_count() > 0;
+        let is_unlisted = may_be_unlisted && has_overdue_work();
         observation.is_unrecovered = !self.unreported_subjects.contains(&subject)
             && (is_unlisted || is_unrecovered(state, definition, rule, now_ms));
     }

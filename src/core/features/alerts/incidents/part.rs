@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::mem::take;
 
 use crate::features::alerts::incidents::observation::{Observation, has_ended_task, one_line};
-use crate::features::alerts::incidents::subject::Subject;
+use crate::features::alerts::incidents::subject::{Subject, counts_unlisted_tasks};
 use crate::features::alerts::incidents::totals::totals;
 use crate::features::alerts::incidents::trouble::Trouble;
 use xcron_types::health::{FindingKind, HealthFinding};
@@ -135,9 +135,4 @@ impl EntryPart {
         }
         distinct
     }
-}
-
-/// Whether a finding about runs sums up recurring tasks for which the health report has no room.
-pub(super) fn counts_unlisted_tasks(finding: &HealthFinding) -> bool {
-    finding.recurring && finding.task.is_none()
 }

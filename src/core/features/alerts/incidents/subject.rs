@@ -36,6 +36,11 @@ pub(super) fn is_absent_node(finding: &HealthFinding) -> bool {
     finding.kind == FindingKind::Node && cause.starts_with("absent:")
 }
 
+/// Whether a finding about runs sums up recurring tasks for which the health report has no room.
+pub(super) fn counts_unlisted_tasks(finding: &HealthFinding) -> bool {
+    finding.recurring && finding.task.is_none()
+}
+
 impl Subject {
     /// The subject of a finding about runs.
     pub(super) fn of_runs(finding: &HealthFinding, rule_namespace: &str) -> Self {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::auxiliary::AuxRow;
 use crate::features::alerts::incidents::{IncidentLog, IncidentUpdate};
-use crate::features::alerts::rows::MailboxId;
+use crate::features::alerts::rows::{Mailbox, MailboxId};
 use crate::features::alerts::shared::SharedOp;
 use crate::task::RuleId;
 use PageState::{Happened, Open, Resolved};
@@ -117,9 +117,9 @@ fn the_bytes_of_pages_are_frozen() {
     let mut mailbox = mailbox();
     let without_pages = mailbox.encode();
     mailbox.pages = [Open, Resolved, Happened]
-        .map(|state| Page {
+        .map(|state| IncidentPage {
             state,
-            ..Page::of(&news(&[SHOP]), 9, true)
+            ..IncidentPage::of(&news(&[SHOP]), 9, true)
         })
         .into();
 
