@@ -99,7 +99,7 @@ struct Tally {
     /// Channels and alert rules are among them.
     has_alerting: bool,
     has_calendars: bool,
-    /// The number of tasks whose unfinished runs an older release has only counted, and the name of the first.
+    /// The number of tasks whose unfinished runs the export has only counted, and the name of the first.
     with_only_counts: Option<(u64, String)>,
 }
 
