@@ -1,6 +1,6 @@
 //! What pagers get of an outage, and how channels share a rate limit.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use hyper::Method;
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ use crate::harness::cluster::Cluster;
 use crate::harness::command::ends;
 use crate::harness::node::Place;
 use crate::harness::sink::Sink;
-use crate::harness::{eventually, wall_ms};
+use crate::harness::{eventually, wall_ms, wall_secs};
 use xcron_core::features::alerts::rules::home_of;
 use xcron_types::id::GroupCount;
 
@@ -97,9 +97,9 @@ async fn an_outage_is_one_alert_that_is_resolved_once_although_its_sender_dies()
     shop.release();
     ends(&format!("task retry --all --api {}", cluster.apis()[0]), 0, "");
     // A recovery must last five minutes, so the clocks of all nodes jump ahead, with pauses for the reviews.
-    let began = Instant::now();
+    let began_secs = wall_secs();
     eventually("the alert is resolved", async || {
-        clock.set((began.elapsed().as_secs() / 20 * 240).cast_signed());
+        clock.set(((wall_secs() - began_secs) / 20 * 240).cast_signed());
         effects(&services).await.contains(&"resolved".to_owned()).then_some(())
     })
     .await;

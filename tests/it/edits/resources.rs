@@ -91,6 +91,7 @@ struct Resource {
     settings: Vec<Setting>,
 }
 
+#[expect(clippy::too_many_lines, reason = "a table")]
 fn resources() -> Vec<Resource> {
     let optional = |flag, pointer, values| Setting {
         flag,

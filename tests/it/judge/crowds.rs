@@ -88,7 +88,7 @@ impl<'s> Stage<'s> {
             teams.push((script, Api::new(node.address, namespace)));
         }
         each(&mut teams, async |(script, api)| {
-            create_tasks(script, api, &hosts).await
+            create_tasks(script, api, &hosts).await;
         })
         .await;
 

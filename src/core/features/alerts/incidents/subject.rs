@@ -76,8 +76,8 @@ impl Subject {
     /// A short stand-in for a task's key, which can be long.
     pub(super) fn digest(&self) -> String {
         let Self::Task(key) = self else { return String::new() };
-        let TaskKey([a, b, c, d, e, f, ..]) = TaskKey::of(key.as_bytes());
-        format!("{:x}", u64::from_be_bytes([0, 0, a, b, c, d, e, f]))
+        let TaskKey(hash) = TaskKey::of(key.as_bytes());
+        format!("{:x}", u128::from_be_bytes(hash) >> 80)
     }
 
     /// The subject's namespace, unless that is the rule's own or the subject has none.

@@ -3,6 +3,7 @@
 use super::*;
 use crate::apply::testing::MemoryGroup;
 use crate::features::alerts::rules::RuleSet;
+use crate::features::alerts::shared::SharedOp;
 use crate::op::alert::AlertOp;
 use crate::op::{Op, Reply};
 
