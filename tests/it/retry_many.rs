@@ -147,7 +147,7 @@ async fn a_run_that_a_pause_holds_is_named_and_not_sent() {
     add(&setup, "t", json!({})).await;
     setup.types("task pause t", 0, "");
 
-    assert_eq!(setup.types("task retry --all", 0, "1 run of t: held by a pause"), "");
+    assert_eq!(setup.types("task retry --all", 4, "1 run of t: held by a pause"), "");
     setup.advance("1m");
     assert_eq!(attempts(&setup.sink), [1]);
 }
@@ -181,7 +181,7 @@ async fn work_in_doubt_is_retried_only_on_request() {
     .await;
 
     assert_eq!(
-        setup.types("task retry --all", 0, "2 runs of failed, waiting: in doubt"),
+        setup.types("task retry --all", 4, "2 runs of failed, waiting: in doubt"),
         ""
     );
     setup.types("task retry --all --in-doubt", 0, "1 waiting, 1 failed");

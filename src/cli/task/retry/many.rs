@@ -38,6 +38,8 @@ struct Tally {
     runs: Vec<Row<RetriedRun>>,
     /// The runs that were left out, by the text that tells the user why, and what to do about them.
     omitted_by_explanation: BTreeMap<&'static str, OmittedRuns>,
+    /// How many of those stay undone until a person acts.
+    left_undone: u64,
     refused: usize,
     missing_groups: BTreeSet<u16>,
 }
@@ -100,7 +102,13 @@ pub(in crate::task) async fn follow(
     tally.print(show, verb)?;
     // An accepted retry is not sent while its task's flow (a queue that tasks share) is paused.
     warn_of_paused_flows(api).await;
-    tally.require_success()
+    tally.require_success()?;
+
+    if tally.left_undone > 0 && !request.dry_run {
+        let message = format!("{} left out, and still undone", counted(tally.left_undone, "run"));
+        return Err(CliError::new(Exit::Conflict, message).into());
+    }
+    Ok(())
 }
 
 /// Says that no run has matched, and which namespace was searched.
@@ -124,6 +132,9 @@ impl Tally {
 
         // Runs that the node has skipped on purpose are grouped by the explanation that the user gets for them.
         for run in page.omitted {
+            let goes_on_by_itself = matches!(run.cause, OmissionCause::Parent | OmissionCause::BeforeSince);
+            self.left_undone += u64::from(!goes_on_by_itself);
+
             let omitted = self
                 .omitted_by_explanation
                 .entry(explain_omission(run.cause))

@@ -147,7 +147,11 @@ impl Operator {
                 .await
                 .err()
                 .map(|problem| problem.to_string()),
-            Request::Command(words) => self.api.command(&words).await.err(),
+            // A bulk retry fails if it leaves out runs, which the records foresee.
+            Request::Command(words) => {
+                let refusal = self.api.command(&words).await.err();
+                refusal.filter(|text| !text.contains("left out, and still undone"))
+            }
         };
         let log = &mut self.records.lock().log;
         match refusal {
