@@ -18,6 +18,7 @@ use xcron_core::directory::Directory;
 use xcron_core::export::{
     GroupSet, LimitLine, ReadLine, alerting_lines, is_exported, ledger_text, limit_lines_of, text,
 };
+use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_server::config::Config;
 use xcron_server::node::{Offline, Survey};
 use xcron_types::id::GroupId;
@@ -275,7 +276,7 @@ async fn of_directory(data: PathBuf, args: &Args, out: &mut impl Write) -> anyho
 
 fn resource_lines(directory: &Directory) -> anyhow::Result<String> {
     match alerting_lines(directory, None) {
-        Ok(alerting) => Ok(limit_lines_of(directory, None) + &alerting),
+        Ok(alerting) => Ok(limit_lines_of(directory, None, SystemClock::default().wall_ms()) + &alerting),
         Err(sealed) => bail!("{sealed}; pass their key with --header-key-file, or use --tasks-only"),
     }
 }

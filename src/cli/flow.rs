@@ -6,11 +6,14 @@ use std::time::Duration;
 use clap::Subcommand;
 
 use crate::complain;
+use crate::exit::usage;
 use crate::online::Api;
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional, rows};
 use crate::resource_write::{WriteMode, merge_patch};
+use crate::values::{TimeFlag, future_time, on_node_clock};
 use xcron_types::flows::{Flow, FlowActivity, FlowLimits, FlowList, FlowListQuery, PauseFlow};
+use xcron_types::json::{ScheduleTime, Timestamp};
 
 pub(super) const EXAMPLES: &str = "\
 Examples:
@@ -18,8 +21,8 @@ Examples:
   xcron flow set https://api.example --rate 10/m    # tasks with this target and no flow
   xcron flow set billing-api --concurrency 40       # keeps the rate
   xcron flow set billing-api --reset rate
-  xcron flow pause billing-api --note 'receiver maintenance'
-  xcron flow resume billing-api
+  xcron flow pause https://api.example --until 2h --note 'maintenance'
+  xcron flow resume https://api.example
   xcron flow list
   xcron task list --flow billing-api";
 const NAME: &str = "The flow's name, or a target such as https://api.example:8443";
@@ -44,6 +47,9 @@ pub(super) enum Command {
         /// The reason for the pause
         #[arg(long)]
         note: Option<String>,
+        /// Resume automatically after a duration such as 2h, or at a time such as 2100-01-01T08:00:00Z; work becomes overdue only after that
+        #[arg(long, value_name = "TIMESTAMP|DURATION", value_parser = future_time)]
+        until: Option<TimeFlag<ScheduleTime>>,
     },
     /// Resume a paused flow
     Resume {
@@ -124,6 +130,9 @@ const FLOWS: Table<Flow> = Table {
         Column::time("paused", |flow: &Flow| {
             optional(flow.paused.as_ref().map(|pause| pause.at))
         }),
+        Column::time("until", |flow: &Flow| {
+            optional(flow.paused.as_ref().and_then(|pause| pause.until))
+        }),
         Column::text("note", |flow: &Flow| {
             optional(flow.paused.as_ref().map(|pause| &pause.note))
         })
@@ -158,10 +167,15 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             note_if_unused(api, &change.name).await;
             show.written(&response.body, "name")
         }
-        Command::Pause { name, note } => {
-            let response = client.pause_flow(&name, &PauseFlow { note }).raw().await?;
+        Command::Pause { name, note, until } => {
+            let until = on_node_clock(api, until).await?.map(absolute).transpose()?;
+            let response = client.pause_flow(&name, &PauseFlow { note, until }).raw().await?;
             note_if_unused(api, &name).await;
-            let message = format!("paused {name}; due runs wait until 'xcron flow resume {name}'");
+
+            let message = match until {
+                Some(until) => format!("paused {name}; due runs wait until {until}"),
+                None => format!("paused {name}; due runs wait until 'xcron flow resume {name}'"),
+            };
             show.done(&name, &response.body, &message)
         }
         Command::Resume { name } => {
@@ -169,6 +183,11 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             show.done(&name, &response.body, &format!("resumed {name}"))
         }
     }
+}
+
+fn absolute(time: ScheduleTime) -> anyhow::Result<Timestamp> {
+    let message = "a flow has no time zone: add an offset to --until, as in 2100-01-01T08:00:00+08:00";
+    time.timestamp().ok_or_else(|| usage(message))
 }
 
 /// A limit or a pause for a misspelled name would hold nothing back.

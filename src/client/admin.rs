@@ -44,7 +44,7 @@ impl Client {
         self.flow(Method::PATCH, name, "").body(patch)
     }
 
-    /// Pauses a flow (a set of tasks that share a queue). Its tasks send no callbacks until the flow is resumed.
+    /// Pauses a flow (a set of tasks that share a queue). Its tasks send no callbacks until the pause ends.
     pub fn pause_flow(&self, name: &str, pause: &PauseFlow) -> Request<Flow> {
         self.flow(Method::POST, name, "/pause").body(pause)
     }

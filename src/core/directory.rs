@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::Token;
 use crate::features::alerts::channel::Channel;
 use crate::features::alerts::rule::Rule;
-use crate::flow::{FlowLimits, FlowPause, Pace};
+use crate::flow::{FlowLimits, FlowPause, Pace, TimedPauses};
 use crate::quota::{FireQuota, FullQuota, Quota};
 use crate::signing::{OriginMove, Signer, record_move};
 use crate::task::Callback;
@@ -38,6 +38,7 @@ mod order;
 pub mod resource;
 mod revoked;
 mod team;
+mod timed_pauses;
 
 pub use alerting::Conflict;
 pub use marks::{Followed, Lineage, Restored};
@@ -80,6 +81,8 @@ pub struct Directory {
     pub owners: BTreeMap<(String, String), String>,
     /// The latest bulk moves of each namespace, oldest first.
     pub moves: BTreeMap<String, Vec<OriginMove>>,
+    /// The pauses that have an end, by the same keys as `flows`, which has the pauses without one.
+    pub timed_pauses: BTreeMap<String, TimedPauses>,
 }
 
 /// A change of the directory. Logs contain it: append-only.
@@ -93,7 +96,7 @@ pub enum Edit {
     RemoveToken(String),
     /// Sets the pace of a flow.
     PaceFlow(String, Pace),
-    /// Pauses a flow, or resumes it.
+    /// Pauses a flow without an end, or resumes it without recording when.
     PauseFlow(String, Option<FlowPause>),
     /// Sets the quota of a namespace, without limits on callbacks.
     LimitNamespace(String, Quota),
@@ -117,6 +120,10 @@ pub enum Edit {
     WithOwner(String, Box<Edit>),
     /// Adds a move of this namespace to [`Directory::moves`].
     RecordMove(String, OriginMove),
+    /// Pauses a flow until this instant, in milliseconds since the Unix epoch.
+    PauseFlowUntil(String, FlowPause, u64),
+    /// Ends the pause of a flow at this instant, in milliseconds since the Unix epoch.
+    ResumeFlow(String, u64),
 }
 
 impl Edit {
@@ -200,7 +207,10 @@ impl Directory {
             Edit::LimitNamespace(name, tasks) => next.set_quota(name, *tasks, FireQuota::default())?,
             Edit::SetQuota(Some(name), tasks, fires) => next.set_quota(name, *tasks, *fires)?,
             Edit::SetQuota(None, tasks, fires) => next.default_quota = FullQuota::new(*tasks, *fires),
-            Edit::PauseFlow(key, pause) => next.limit(key, |limits| limits.pause.clone_from(pause))?,
+            Edit::PauseFlow(key, Some(pause)) => next.replace_flow_pause(key, Some(pause), pause.at_ms)?,
+            Edit::PauseFlow(key, None) => next.replace_flow_pause(key, None, 0)?,
+            Edit::PauseFlowUntil(key, pause, until_ms) => next.pause_flow_until(key, pause, *until_ms)?,
+            Edit::ResumeFlow(key, at_ms) => next.replace_flow_pause(key, None, *at_ms)?,
             Edit::HoldFiring(since_ms) => next.firing_held_ms = *since_ms,
             Edit::PutChannel(key, channel) => drop(next.channels.insert(key.clone(), Channel::clone(channel))),
             Edit::RemoveChannel(key) => drop(next.channels.remove(key)),

@@ -4,12 +4,14 @@
 //! [`FlowLedger`] of a flow, and the others ask it before they begin.
 
 use std::fmt;
+use std::ops::Range;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 use url::Url;
 
 use crate::target::{Target, flow_of, target_in};
+use crate::task::Definition;
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::language::Language;
@@ -46,7 +48,7 @@ pub struct Pace {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FlowLimits {
     pub pace: Pace,
-    /// No callback begins.
+    /// A pause without an end. To ask whether a flow is paused, use `Directory::is_flow_paused`.
     pub pause: Option<FlowPause>,
 }
 
@@ -56,6 +58,28 @@ pub struct FlowPause {
     pub at_ms: u64,
     /// The client's note.
     pub note: String,
+}
+
+/// How long a flow's pauses stay stored after the last has ended.
+pub(crate) const PAUSES_KEPT_MS: u64 = 7 * 24 * 3_600_000;
+
+/// The current or latest pause with an end of one flow, and those before it. Stored: frozen.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct TimedPauses {
+    /// From the start to the end of each pause, in milliseconds since the Unix epoch, oldest first.
+    pub(crate) spans: Vec<Range<u64>>,
+    /// The client's note on the latest pause.
+    pub(crate) note: String,
+}
+
+impl TimedPauses {
+    pub(crate) fn current(&self, now_ms: u64) -> Option<&Range<u64>> {
+        self.spans.last().filter(|span| now_ms < span.end)
+    }
+
+    pub(crate) fn is_kept(&self, now_ms: u64) -> bool {
+        self.current(now_ms.saturating_sub(PAUSES_KEPT_MS)).is_some()
+    }
 }
 
 /// The text is not a rate.
@@ -148,6 +172,16 @@ pub fn flow_key_of(task: &TaskId, flow: Option<&str>, url: &str) -> String {
     };
     let namespace = Namespace::parse(task.namespace()).unwrap_or_default();
     flow_key(&namespace, &flow.map_or_else(target, str::to_owned))
+}
+
+/// The keys of the flows whose pause holds a task: first its own, for a timer also `timers-HASH`, and its target's.
+pub fn flow_keys_of(task: &TaskId, definition: &Definition) -> Vec<String> {
+    let flow = definition.flow.as_deref();
+    let names = [flow, flow.and_then(timers_flow_of), None];
+
+    let mut keys = Vec::from(names.map(|name| flow_key_of(task, name, &definition.callback.url)));
+    keys.dedup();
+    keys
 }
 
 /// Whether a flow's name could be meant as a host, such as `api.example`, `localhost` or `shop:8080`.

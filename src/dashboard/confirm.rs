@@ -292,7 +292,7 @@ fn non_task_wording(visit: &Visit, action: &str, name: &str) -> Option<Wording> 
         },
         "pause-flow" => Wording {
             title: visit.t("Pause {}?").with(name),
-            effect: visit.t("Its callbacks are queued until you resume it."),
+            effect: visit.t("Its callbacks are queued until the pause ends."),
             button: visit.t("Pause"),
         },
         "delete-channel" => deletion(visit.t("The channel and its secrets are deleted. This cannot be undone.")),

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use crate::saved;
 use askama::Template;
-use xcron_types::flows::{Flow, FlowLimits};
+use xcron_types::flows::{Flow, FlowLimits, PauseFlow};
 
 use crate::error::PageError;
 use crate::fields::with_parameter;
@@ -77,7 +77,13 @@ pub(crate) async fn change(visit: Arc<Visit>) -> PageResult {
         "set" => visit
             .api
             .update_flow(name, &visit.fields.patch_of_limits::<FlowLimits>()?),
-        "pause" => visit.api.pause_flow(name, &visit.fields.parse()?),
+        "pause" => {
+            let pause = PauseFlow {
+                note: visit.fields.given("note").map(str::to_owned),
+                until: visit.instant("until")?,
+            };
+            visit.api.pause_flow(name, &pause)
+        }
         "resume" => visit.api.resume_flow(name),
         _ => return Err(visit.unknown_action()),
     };

@@ -88,6 +88,7 @@ mod record;
 mod responses;
 mod restored;
 mod slot;
+mod timed_pauses;
 
 /// A task that is due and was taken from the window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

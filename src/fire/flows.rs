@@ -146,7 +146,7 @@ impl Keeper {
         self.parts.dispatcher.set_quotas(quotas);
     }
 
-    /// Takes over the limits and the hold in the directory.
+    /// Takes over the limits and the hold in the directory. Called at least once a second, so it also ends timed pauses.
     fn learn(&mut self, directory: Option<&Directory>) {
         let Some(directory) = directory else { return };
         // Before the first limits are set, because these let fires begin.
@@ -158,10 +158,12 @@ impl Keeper {
             .continuous_backup
             .set(directory.followed().map_or(0, |mark| mark.restorable_ms / 1_000));
         metrics.last_backup.set(directory.last_backup_ms().unwrap_or(0) / 1_000);
-        let limits = directory.user_flows().map(|(key, limits)| {
+        let now_ms = self.parts.dispatcher.now_ms();
+        let limits = directory.limited_flow_keys(now_ms).into_iter().map(|key| {
+            let stored = directory.flow_pace(key);
             // Rates count in real time, which an advance of the test clock does not wait for.
-            let rate = limits.pace.rate.filter(|_| self.parts.clock.frozen().is_none());
-            let pace = limits.pause.is_none().then_some(Pace { rate, ..limits.pace });
+            let rate = stored.rate.filter(|_| self.parts.clock.frozen().is_none());
+            let pace = (!directory.is_flow_paused(key, now_ms)).then_some(Pace { rate, ..stored });
             (target_of_flow(key), (key, pace))
         });
         let limits: BTreeMap<Target, (&String, Option<Pace>)> = limits.collect();

@@ -17,6 +17,7 @@ use crate::windows::{GroupWindow, Windows};
 use xcron_cluster::raft::{Group, Groups};
 use xcron_cluster::router::survey::Surveys;
 use xcron_core::apply::TimerKind;
+use xcron_core::directory::Directory;
 use xcron_core::secondary_index::Facet;
 use xcron_runtime::clock::Clock;
 use xcron_storage::store::{Due, GroupStore, StoreError};
@@ -192,10 +193,13 @@ impl TestClock {
         events: &mpsc::Sender<AdvanceEvent>,
     ) -> Result<NextMove, StoreError> {
         let is_at_goal = self.clock.wall_ms() >= advance.goal_ms;
+        let context = self.surveys.overdue_context(self.clock.wall_ms());
+        let directory = context.unwrap_or_default().directory;
+        let next_resume_ms = self.resume_flows(&directory, advance);
         let next_due_ms = self.wait_until_idle(&mut advance.stalled, is_at_goal, events).await?;
 
         // Start the periods whose parent tasks are done.
-        let periods = check_now(&self.groups, self.clock.wall_ms()).await?;
+        let periods = check_now(&self.groups, &directory, self.clock.wall_ms()).await?;
         if periods.has_changed {
             return Ok(NextMove::Stay);
         }
@@ -209,7 +213,7 @@ impl TestClock {
         }
 
         // The clock's next stop is the earliest time at which anything happens, and at the latest the goal.
-        let upcoming = [next_due_ms, periods.next_alert_ms, next_recovery_ms];
+        let upcoming = [next_due_ms, next_resume_ms, periods.next_alert_ms, next_recovery_ms];
         let planned_stop_ms = upcoming.into_iter().flatten().fold(advance.goal_ms, u64::min);
         // This also raises alerts, so it is needed even at the goal.
         let next_stop_ms = self.check_overdue_work(advance, planned_stop_ms, is_at_goal).await?;
@@ -218,6 +222,16 @@ impl TestClock {
             return Ok(NextMove::Finish);
         }
         Ok(NextMove::JumpTo(next_stop_ms))
+    }
+
+    /// If a flow's pause ends now, has the advance wait for the timers that it has held. Returns when the next one ends.
+    fn resume_flows(&self, directory: &Directory, advance: &mut Advance<'_>) -> Option<u64> {
+        let now_ms = self.clock.wall_ms();
+        if directory.flow_pause_ends_ms().any(|end_ms| end_ms == now_ms) {
+            advance.stalled.timers.clear();
+            self.dispatcher.revisit_pauses();
+        }
+        directory.flow_pause_ends_ms().filter(|end_ms| *end_ms > now_ms).min()
     }
 
     /// Raises alerts for overdue work before the clock jumps to `planned_stop_ms`. Returns where the clock has to stop:

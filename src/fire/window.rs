@@ -516,16 +516,24 @@ impl Window {
     /// Every due time before this instant has its outcome, as far as the window knows without reading the index. `None` before
     /// the first scan.
     pub fn finished_before_ms(&self) -> Option<u64> {
-        let read_to_ms = self.read_to_ms?.min(self.end.0);
-        let first = self
-            .lanes
-            .oldest()
-            .into_iter()
-            .chain(self.lane_shares.oldest())
-            .map(|at| at.0);
-        let dispatched = self.busy.values().filter(|busy| busy.is_dispatched);
-        let busy = dispatched.flat_map(|busy| busy.again.iter().map(|(at_ms, _)| *at_ms).chain([busy.at_ms]));
-        Some(first.chain(busy).fold(read_to_ms, u64::min))
+        let unfinished = self.oldest_of_each_flow().into_iter().map(|(at_ms, _)| at_ms);
+        Some(unfinished.fold(self.scanned_to_ms()?, u64::min))
+    }
+
+    /// The window knows of every due time before this instant. `None` before the first scan.
+    pub fn scanned_to_ms(&self) -> Option<u64> {
+        Some(self.read_to_ms?.min(self.end.0))
+    }
+
+    /// The oldest due time without an outcome of each flow, and the oldest of the flows that have no room in memory.
+    pub fn oldest_of_each_flow(&self) -> Vec<DuePosition> {
+        let mut oldest: BTreeMap<Target, DuePosition> = self.lanes.oldest_of_each().collect();
+        for (work, busy) in self.busy.iter().filter(|(_, busy)| busy.is_dispatched) {
+            let at_ms = busy.again.iter().map(|(at_ms, _)| *at_ms).fold(busy.at_ms, u64::min);
+            let position = oldest.entry(busy.ticket.target).or_insert((at_ms, work.key));
+            *position = (at_ms, work.key).min(*position);
+        }
+        oldest.into_values().chain(self.lane_shares.oldest()).collect()
     }
 }
 

@@ -10,6 +10,9 @@ use crate::limits::NOTE_CHARS_MAX;
 /// The highest concurrency limit of a flow.
 pub const CONCURRENCY_MAX: u64 = 1_000_000;
 
+/// The maximum length of a pause with an end, so that a mistyped date cannot silence a flow for months.
+pub const PAUSE_DAYS_MAX: u64 = 31;
+
 /// The query string of `GET /v1/flows`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FlowListQuery {
@@ -48,6 +51,10 @@ pub struct PauseFlow {
     /// The reason for the pause.
     #[schemars(length(max = NOTE_CHARS_MAX))]
     pub note: Option<String>,
+    /// When the flow resumes by itself, at most 31 days from now. The deadlines of its work then count from that time.
+    /// By default the flow stays paused until it is resumed, and its work becomes overdue meanwhile.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub until: Option<Timestamp>,
 }
 
 /// The flows of a namespace.
@@ -97,6 +104,9 @@ pub struct FlowPause {
     pub at: Timestamp,
     /// The reason. Empty if none was given.
     pub note: String,
+    /// When the flow resumes by itself. Omitted if the pause has no end.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<Timestamp>,
 }
 
 /// The current activity of a flow, across the cluster.

@@ -10,6 +10,7 @@ use crate::failures::Setup;
 
 mod defaults;
 mod guides;
+mod maintenance;
 mod shop;
 
 /// A node, and a shop that is down.

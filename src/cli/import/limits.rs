@@ -12,7 +12,7 @@ use xcron_types::flows::{Flow, FlowLimits, FlowWriteQuery, PauseFlow};
 use xcron_types::json::Timestamp;
 use xcron_types::namespaces::SetQuota;
 use xcron_types::operations::{BulkRequest, BulkUpdate};
-use xcron_types::problem::Problem;
+use xcron_types::problem::{Code, Problem};
 use xcron_types::tasks::Filter;
 
 /// How long the import waits after writing a flow's limits, so that every node knows them before the flow's tasks are
@@ -48,7 +48,7 @@ pub(super) async fn import_flow(client: &Client, flow: &FlowLine, owner: Option<
     if let Some(pause) = &flow.paused
         && stored.paused.is_none()
     {
-        pause_flow(client, flow, &pause.note).await?;
+        pause_flow(client, flow, &pause.note, pause.until).await?;
     }
 
     let export_has_limits = flow.rate.is_some() || flow.concurrency.is_some();
@@ -67,13 +67,17 @@ pub(super) async fn import_flow(client: &Client, flow: &FlowLine, owner: Option<
     Ok(Outcome::MatchesExport)
 }
 
-async fn pause_flow(client: &Client, flow: &FlowLine, note: &str) -> anyhow::Result<()> {
+/// Pauses the flow, unless `until` has passed since the export.
+async fn pause_flow(client: &Client, flow: &FlowLine, note: &str, until: Option<Timestamp>) -> anyhow::Result<()> {
     let pause = PauseFlow {
         note: Some(note.to_owned()),
+        until,
     };
     let request = client.pause_flow(&flow.name, &pause).query(&IMPORTED);
-    send_or_abort(flow, request).await?;
-    Ok(())
+    match send(request.param("namespace", &flow.namespace)).await? {
+        Err(problem) if problem.code != Code::Past => Err(refusal(flow, &problem)),
+        _ => Ok(()),
+    }
 }
 
 /// Sets the flow's rate and concurrency limits in the cluster to the exported ones.
@@ -95,14 +99,16 @@ const IMPORTED: FlowWriteQuery = FlowWriteQuery { imported: Some(true) };
 
 /// Sends a request in the flow's namespace. A refusal is an error that ends the import.
 async fn send_or_abort(flow: &FlowLine, request: Request<Flow>) -> anyhow::Result<Flow> {
-    match send(request.param("namespace", &flow.namespace)).await? {
-        Ok(stored) => Ok(stored),
-        Err(problem) => anyhow::bail!(
-            "flow {:?} cannot be imported, so neither are the tasks after it: {}",
-            flow.name,
-            problem.detail
-        ),
-    }
+    let response = send(request.param("namespace", &flow.namespace)).await?;
+    response.map_err(|problem| refusal(flow, &problem))
+}
+
+fn refusal(flow: &FlowLine, problem: &Problem) -> anyhow::Error {
+    anyhow::anyhow!(
+        "flow {:?} cannot be imported, so neither are the tasks after it: {}",
+        flow.name,
+        problem.detail
+    )
 }
 
 /// Repeats a bulk move for its effect on signatures. It selects no task, because each exported task has its own URL.

@@ -138,7 +138,10 @@ impl Edit {
     /// The [`Resource::WORD`] and key of the resource that this edit changes. `None` if it changes no resource.
     pub(super) fn resource(&self) -> Option<(&'static str, &str)> {
         Some(match self.without_owner() {
-            Self::PaceFlow(key, _) | Self::PauseFlow(key, _) => (FlowLimits::WORD, key),
+            Self::PaceFlow(key, _)
+            | Self::PauseFlow(key, _)
+            | Self::PauseFlowUntil(key, ..)
+            | Self::ResumeFlow(key, _) => (FlowLimits::WORD, key),
             Self::PutChannel(key, _) | Self::RemoveChannel(key) => (Channel::WORD, key),
             Self::PutRule(key, _) | Self::RemoveRule(key) => (Rule::WORD, key),
             Self::PutCalendar(key, ..) | Self::RemoveCalendar(key) => (Calendar::WORD, key),

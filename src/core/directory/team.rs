@@ -20,6 +20,10 @@ pub enum Denied {
          of a flow first"
     )]
     FlowNames,
+    #[error(
+        "the namespace has reached its limit of {0} flows that were paused with an end within a week: pause their target instead"
+    )]
+    TimedPauses(usize),
     #[error("the namespace has reached its limit of {0} tokens: revoke one first")]
     Tokens(usize),
     /// The edit concerns another namespace, the whole cluster, or a token that does not exist.
@@ -56,9 +60,10 @@ impl Directory {
         match edit.without_owner() {
             // Removals need no room. A flow's limits are removed by setting them to the default, which is unlimited.
             Edit::PaceFlow(_, limits) if *limits == Pace::default() => Ok(()),
-            Edit::PauseFlow(_, None) | Edit::RemoveToken(_) => Ok(()),
+            Edit::PauseFlow(_, None) | Edit::ResumeFlow(..) | Edit::RemoveToken(_) => Ok(()),
 
             Edit::PaceFlow(key, _) | Edit::PauseFlow(key, Some(_)) => self.check_room_for_flow(key),
+            Edit::PauseFlowUntil(key, pause, _) => self.check_room_for_timed_pause(key, pause.at_ms),
             Edit::AddToken(_, token) => self.check_room_for_token(token),
 
             // Channels, alert rules and calendars each have a table that all namespaces share. The error names the
@@ -68,6 +73,22 @@ impl Directory {
                 None => Ok(()),
             },
         }
+    }
+
+    fn check_room_for_timed_pause(&self, key: &str, now_ms: u64) -> Result<(), Denied> {
+        if self.timed_pauses.contains_key(key) {
+            return Ok(());
+        }
+
+        let kept = self.timed_pauses.iter().filter(|(_, pauses)| pauses.is_kept(now_ms));
+        let in_namespace = kept
+            .clone()
+            .filter(|(other, _)| parts_of(other).0 == parts_of(key).0)
+            .count();
+        if !has_room(in_namespace, kept.count(), FLOWS_MAX) {
+            return Err(Denied::TimedPauses(in_namespace));
+        }
+        Ok(())
     }
 
     fn check_room_for_token(&self, new: &Token) -> Result<(), Denied> {

@@ -10,6 +10,7 @@ use crate::quota::FullQuota;
 use crate::signing::OriginMove;
 use xcron_types::alerts::{AlertDefinition, ChannelDefinition};
 use xcron_types::calendars::CalendarDefinition;
+use xcron_types::json::Timestamp;
 
 const CALENDARS: &ResourceKind = &RESOURCES[0];
 
@@ -61,6 +62,8 @@ pub struct MoveLine {
 #[derive(Debug, Serialize, Deserialize)]
 pub struct FlowPauseLine {
     pub note: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub until: Option<Timestamp>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -79,28 +82,33 @@ impl QuotaLine {
 /// Exports the flow limits, quotas, moves and calendars in the cluster settings (`directory`), one per line.
 ///
 /// If `only_namespace` is set, exports only that namespace's settings, and leaves out the cluster's default quota.
-pub fn limit_lines_of(directory: &Directory, only_namespace: Option<&str>) -> String {
+pub fn limit_lines_of(directory: &Directory, only_namespace: Option<&str>, now_ms: u64) -> String {
     let mut text = String::new();
-    append_flow_lines(&mut text, directory, only_namespace);
+    append_flow_lines(&mut text, directory, only_namespace, now_ms);
     append_quota_lines(&mut text, directory, only_namespace);
     append_move_lines(&mut text, directory, only_namespace);
     text + &resource_lines(CALENDARS, directory, only_namespace)
 }
 
 /// Appends an export line for each flow that a user has limited or paused.
-fn append_flow_lines(text: &mut String, directory: &Directory, only_namespace: Option<&str>) {
-    for (key, limits) in directory.user_flows() {
+fn append_flow_lines(text: &mut String, directory: &Directory, only_namespace: Option<&str>, now_ms: u64) {
+    for key in directory.limited_flow_keys(now_ms) {
         let (namespace, name) = parts_of(key);
         if !is_selected(namespace, only_namespace) {
             continue;
         }
 
+        let pace = directory.flow_pace(key);
+        let until = directory.flow_pause_end_ms(key, now_ms).map(Timestamp::from_millis);
         let flow = FlowLine {
             namespace: namespace.to_owned(),
             name: name.to_owned(),
-            rate: limits.pace.rate.map(|rate| rate.to_string()),
-            concurrency: limits.pace.concurrency,
-            paused: limits.pause.clone().map(|pause| FlowPauseLine { note: pause.note }),
+            rate: pace.rate.map(|rate| rate.to_string()),
+            concurrency: pace.concurrency,
+            paused: directory.flow_pause(key, now_ms).map(|pause| FlowPauseLine {
+                note: pause.note,
+                until,
+            }),
         };
         let managed_by = directory.owner("flow", key);
         text.push_str(&format_json_line("flow", &flow, managed_by));

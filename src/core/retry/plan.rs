@@ -52,6 +52,8 @@ const HANDLED_ATTEMPTS_MS: [u64; 25] = [
 const FUTILE_GAP_MS_MAX: u64 = HOUR_MS;
 /// A run is retried for this long even if the next is due sooner, so that one error of a frequent task is no failure.
 const RETRIED_MS_MIN: u64 = MINUTE_MS;
+/// A run that a flow's pause has held is retried for this long after the pause, even if the next is due.
+const RETRIED_AFTER_PAUSE_MS_MIN: u64 = 15 * MINUTE_MS;
 
 /// How the failed runs of one task are retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,6 +63,8 @@ pub struct RetryPlan {
     is_stated: bool,
     handler_limit: HandlerLimit,
     next_run: NextRun,
+    /// The end of the latest pause with an end of the task's flows, or 0. No run's age counts from before it.
+    paused_until_ms: u64,
 }
 
 /// How many attempts of a persistent run may reach the handler.
@@ -135,6 +139,7 @@ impl RetryPlan {
         is_stated: false,
         handler_limit: HandlerLimit::Default,
         next_run: NextRun::Unaffected,
+        paused_until_ms: 0,
     };
 
     /// `node_policy` is the policy in the node's settings, if they state one.
@@ -171,6 +176,16 @@ impl RetryPlan {
             is_stated: task.retry.is_some(),
             handler_limit,
             next_run,
+            paused_until_ms: 0,
+        }
+    }
+
+    /// Gives the runs that a flow's pause has held until `paused_until_ms` all of their time after it.
+    #[must_use]
+    pub fn after_pause(self, paused_until_ms: u64) -> Self {
+        Self {
+            paused_until_ms,
+            ..self
         }
     }
 
@@ -200,7 +215,9 @@ impl RetryPlan {
         let is_awaited = matches!(self.next_run, NextRun::Waits { .. });
         let tried = Tried {
             attempt: ended.attempt,
-            due_ms: state.aging_since_ms(ended.fire, false, ended.at_ms),
+            due_ms: state
+                .aging_since_ms(ended.fire, false, ended.at_ms)
+                .max(self.paused_until_ms),
             next_from_ms: next_start_ms(state, ended).filter(|_| is_awaited),
             success: ended.success,
         };
@@ -216,7 +233,7 @@ impl RetryPlan {
         let failures = state.failures_with(ended.fire, ended.attempt, kind, now_ms);
 
         // A default run that starts late, for example after a pause, still gets all of its time.
-        let due_ms = state.aging_since_ms(ended.fire, true, now_ms);
+        let due_ms = state.aging_since_ms(ended.fire, true, now_ms).max(self.paused_until_ms);
         let since_ms = if self.is_stated {
             due_ms
         } else {
@@ -306,10 +323,18 @@ impl RetryPlan {
     fn give_way_ms(&self, state: &TaskState, ended: &Attempted<'_>, kind: FailureClass) -> Option<u64> {
         let last_attempt_ms = next_start_ms(state, ended)?.saturating_sub(ended.elapsed_ms + SECOND_MS);
 
+        // After a pause, the next run is due already. A receiver that comes back a little late must not fail the backlog.
+        let was_held = state.start_ms(ended.fire) < self.paused_until_ms;
+        let last_attempt_ms = if was_held {
+            last_attempt_ms.max(self.paused_until_ms + RETRIED_AFTER_PAUSE_MS_MIN)
+        } else {
+            last_attempt_ms
+        };
+
         let keeps_each = match self.next_run {
             NextRun::Unaffected => return None,
             NextRun::Replaces => return Some(last_attempt_ms),
-            NextRun::Waits { keeps_each } => keeps_each,
+            NextRun::Waits { keeps_each } => keeps_each || was_held,
             NextRun::Skipped => false,
         };
 

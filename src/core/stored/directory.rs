@@ -27,6 +27,7 @@ sections! {
     CALENDARS = 11,
     OWNERS = 12,
     MOVES = 13,
+    TIMED_PAUSES = 14,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -54,6 +55,7 @@ pub fn encode_directory(directory: &Directory) -> Vec<u8> {
     sections.put(CALENDARS, (directory.calendar_version != 0).then_some(calendars));
     sections.put(OWNERS, unless_empty(&directory.owners));
     sections.put(MOVES, unless_empty(&directory.moves));
+    sections.put(TIMED_PAUSES, unless_empty(&directory.timed_pauses));
     let record = DirectoryV1 {
         revision: directory.revision,
         sections,
@@ -82,6 +84,7 @@ pub fn decode_directory(bytes: &[u8]) -> Result<Directory, RecordError> {
         revision: record.revision,
         owners: record.sections.get(WHAT, OWNERS)?.unwrap_or_default(),
         moves: record.sections.get(WHAT, MOVES)?.unwrap_or_default(),
+        timed_pauses: record.sections.get(WHAT, TIMED_PAUSES)?.unwrap_or_default(),
         replicas: record.sections.get(WHAT, REPLICAS)?,
         tokens: record.sections.get(WHAT, TOKENS)?.unwrap_or_default(),
         flows: record.sections.get(WHAT, FLOWS)?.unwrap_or_default(),

@@ -140,7 +140,7 @@ impl Dispatcher {
         let mut capacity = self.sending_capacity(query.directory, query.flow_key, &search);
 
         let sample = search.sample_span(NEVER_GIVE_UP).await?;
-        sample.refine_capacity(&mut capacity, query.directory)?;
+        sample.refine_capacity(&mut capacity, query.directory, self.now_ms())?;
 
         let run_counts = sample.extrapolated_to(search.cluster_group_count);
         Ok(query.describe_burst(WhichBurst::Largest, &run_counts, &capacity))
@@ -163,7 +163,7 @@ impl Dispatcher {
         let sample = search.sample_span(empty_groups_max).await?;
 
         // The sampled tasks may use batches or have further rate limits, which changes how fast they are sent.
-        sample.refine_capacity(&mut capacity, query.directory)?;
+        sample.refine_capacity(&mut capacity, query.directory, self.now_ms())?;
 
         let mut run_counts = sample.extrapolated_to(search.cluster_group_count);
         let runs_by_second = &run_counts.seconds;
@@ -220,7 +220,7 @@ impl Dispatcher {
     fn sending_capacity(&self, directory: &Directory, flow_key: &str, search: &BurstSearch) -> Capacity {
         let (namespace, _) = parts_of(flow_key);
         Capacity {
-            pace: common_pace(directory, &[flow_key.to_owned()]),
+            pace: common_pace(directory, &[flow_key.to_owned()], self.now_ms()),
             quota: directory.fire_quota(namespace),
             speed: self.0.flow_statistics.lock().speed(search.flow),
             nodes: search.estimated_node_count(),
@@ -327,13 +327,13 @@ impl BurstSearch {
 }
 
 /// The pace that keeps the limits of all these flows. `None` if one of them is paused.
-fn common_pace(directory: &Directory, keys: &[String]) -> Option<Pace> {
+fn common_pace(directory: &Directory, keys: &[String], now_ms: u64) -> Option<Pace> {
     let mut pace = Pace::default();
-    for limits in keys.iter().filter_map(|key| directory.flows.get(key)) {
-        if limits.pause.is_some() {
+    for key in keys {
+        if directory.is_flow_paused(key, now_ms) {
             return None;
         }
-        pace = pace.and(limits.pace);
+        pace = pace.and(directory.flow_pace(key));
     }
     Some(pace)
 }
@@ -352,16 +352,16 @@ fn add_estimate_of_unread_runs(runs_by_time: &mut BTreeMap<u64, f64>, stopped_at
 
 impl Sample {
     /// Corrects `capacity` by the batch size of the sampled tasks, and by all flow limits that apply to them.
-    fn refine_capacity(&self, capacity: &mut Capacity, directory: &Directory) -> Result<(), StoreError> {
+    fn refine_capacity(&self, capacity: &mut Capacity, directory: &Directory, now_ms: u64) -> Result<(), StoreError> {
         capacity.batch_max = self.batch_max()?;
-        if let Some(keys) = self.governing_flow_keys(directory)? {
-            capacity.pace = common_pace(directory, &keys);
+        if let Some(keys) = self.governing_flow_keys(directory, now_ms)? {
+            capacity.pace = common_pace(directory, &keys, now_ms);
         }
         Ok(())
     }
 
     /// The flows whose limits apply to the first sampled task.
-    fn governing_flow_keys(&self, directory: &Directory) -> Result<Option<Vec<String>>, StoreError> {
+    fn governing_flow_keys(&self, directory: &Directory, now_ms: u64) -> Result<Option<Vec<String>>, StoreError> {
         let Some([(group, key), _]) = &self.first_and_last_task else {
             return Ok(None);
         };
@@ -369,12 +369,7 @@ impl Sample {
             return Ok(None);
         };
 
-        let flow = task.definition.flow.as_deref();
-        Ok(Some(directory.governing_flow_keys(
-            &task.id,
-            flow,
-            &task.definition.callback.url,
-        )))
+        Ok(Some(directory.governing_flow_keys(&task.id, &task.definition, now_ms)))
     }
 
     /// Estimates the number of runs per request, assuming that the first and last sampled tasks are typical. Returns 1

@@ -119,7 +119,8 @@ impl Dispatcher {
             // The queue of a timer's flow obeys its target's pause by itself.
             let is_named = facts.owner.host != *flow && facts.parent_flow.is_none();
             let may_be_held = is_named
-                && (self.known_directory()).is_some_and(|known| known.has_paused_target(&facts.owner.namespace));
+                && (self.known_directory())
+                    .is_some_and(|known| known.has_paused_target(&facts.owner.namespace, self.now_ms()));
             if !may_be_held {
                 continue;
             }

@@ -62,6 +62,7 @@ impl Dispatcher {
         let mut run = FinishedRun::new(&task.id, &task.state, fire, finished_ms);
         run.created_ms = task.created_ms;
         run.overdue_after_ms = task.overdue_after_ms;
+        run.paused_until_ms = task.after_pause.until_ms;
         run.task = task.stored_task.as_deref();
         let Some(delay_ms) = run.unreported_delay_ms() else {
             return;

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::dispatch::Queued;
+use crate::dispatch::timed_pauses::AfterPause;
 use xcron_core::due::{DueAttempt, Rules};
 use xcron_core::flow::flow_key_of;
 use xcron_core::form::result_body;
@@ -28,6 +29,7 @@ pub(super) struct LoadedTask {
     pub(super) created_ms: u64,
     pub(super) labels: Vec<(String, String)>,
     pub(super) overdue_after_ms: Option<u64>,
+    pub(super) after_pause: AfterPause,
     /// How long the task is kept after its end, in milliseconds.
     pub(super) retention_ms: u64,
     pub(super) url: Arc<str>,

@@ -17,7 +17,7 @@ impl Dispatcher {
             return false;
         }
         let url = &task.definition.callback.url;
-        (self.known_directory()).is_some_and(|directory| directory.is_target_paused(&task.id, url))
+        (self.known_directory()).is_some_and(|directory| directory.is_target_paused(&task.id, url, self.now_ms()))
     }
 
     /// Like [`Self::is_held_by_target`], for a run whose task has not been read.

@@ -89,14 +89,25 @@ impl Dispatcher {
 
     /// Takes from a stored task the settings that its attempts need, and fills in this node's defaults for those that
     /// the task does not set.
-    fn build_loaded_task(&self, run: Queued, stored: Task, state: TaskState, schedule_rules: Rules) -> Box<LoadedTask> {
+    fn build_loaded_task(
+        &self,
+        run: Queued,
+        stored: Task,
+        state: TaskState,
+        mut schedule_rules: Rules,
+    ) -> Box<LoadedTask> {
         // The dispatcher's `parts` include the node-wide settings for capture, retry and retention.
         let defaults = &self.0.parts;
         // `stored` is taken apart below. Keep a whole copy if one is needed to fill in a template or compute periods.
         let stored_task = copy_if_has_template_or_periods(&stored, &state);
 
+        let after_pause = self.after_pause(&stored, &state);
+        if after_pause.keeps_due_time {
+            schedule_rules.misfire.policy = MisfirePolicy::All;
+        }
+
         let definition = stored.definition;
-        let retry = RetryPlan::of(&definition, defaults.retry);
+        let retry = RetryPlan::of(&definition, defaults.retry).after_pause(after_pause.until_ms);
         let callback = definition.callback;
         // The rules say which responses count as success, and what to keep of them.
         let response_rules = Reading::of(&callback, defaults.capture);
@@ -122,6 +133,7 @@ impl Dispatcher {
             flow: definition.flow,
             labels: definition.labels,
             overdue_after_ms: definition.overdue_after_ms,
+            after_pause,
             method: callback.method,
             headers: callback.headers.into_iter().chain(content_type).collect(),
             body: Bytes::from(callback.body),
@@ -211,6 +223,13 @@ impl Dispatcher {
             // This node may not send the run at all: the task has changed, or the node no longer leads its group.
             // The default report records nothing, and schedules no further try.
             return Step::SendNothing(AttemptReport::default());
+        };
+
+        // A due time that a pause has held is no misfire, even if the group's leader has changed meanwhile.
+        let able_to_send_since_ms = if task.after_pause.keeps_due_time {
+            0
+        } else {
+            able_to_send_since_ms
         };
 
         // If the task's state needs an update, that takes the place of the attempt, and usually yields `ReloadTask`.

@@ -22,6 +22,7 @@ use xcron_cluster::raft::{Group, Groups};
 use xcron_cluster::router::{Router, answer_as_parent};
 use xcron_cluster::supervisor::{LeaderLoop, LedGroup, supervise};
 use xcron_core::apply::View;
+use xcron_core::directory::Directory;
 use xcron_core::features::periods::due::review;
 use xcron_core::features::periods::ledger::{RestoredLedgers, Unmet};
 use xcron_core::features::periods::needs::{DependencyCheck, ParentAnswers, ParentQuery, judge};
@@ -314,11 +315,14 @@ impl Leader {
     ) -> Result<(), StoreError> {
         let views = self.read_tasks_and_ask_parents(keys, parent_progress, now_ms).await?;
 
+        let context = self.shared.parts.router.surveys().overdue_context(now_ms);
+        let directory = context.unwrap_or_default().directory;
+
         let mut changed_keys = Vec::new();
         let mut ops = Vec::new();
         for view in views {
             let key = view.task.id.key();
-            let decision = decide_periods(&self.group, &view, parent_progress, now_ms)?;
+            let decision = decide_periods(&self.group, &view, parent_progress, &directory, now_ms)?;
 
             // A task that keeps waiting is checked again at a set time, or when the answer of a parent changes.
             self.schedule_rechecks(key, &decision);
@@ -475,7 +479,9 @@ fn read_task(group: &Group, key: TaskKey) -> Result<Option<TaskView>, StoreError
 
 /// Returns the questions that the task's parents must still answer before its waiting periods can be decided.
 fn unanswered_questions(view: &TaskView, answers: &ParentAnswers, now_ms: u64) -> BTreeSet<ParentQuery> {
-    judge(&view.task, &view.state, answers, now_ms).unanswered
+    // A pause changes when a wait raises an alert, but not what the parents are asked.
+    let paused_until_ms = 0;
+    judge(&view.task, &view.state, answers, paused_until_ms, now_ms).unanswered
 }
 
 /// Decides from the parent tasks' responses which of the task's waiting periods may start. If the task's ledger (its
@@ -485,9 +491,10 @@ fn decide_periods(
     group: &Group,
     TaskView { task, state }: &TaskView,
     answers: &ParentAnswers,
+    directory: &Directory,
     now_ms: u64,
 ) -> Result<DependencyCheck, StoreError> {
-    let mut judged = judge(task, state, answers, now_ms);
+    let mut judged = judge(task, state, answers, directory.paused_until_ms(task), now_ms);
     judged.op = review(task, state, RestoredLedgers::read(group.store().as_ref())?, now_ms).or(judged.op);
     Ok(judged)
 }
@@ -516,7 +523,7 @@ async fn tasks_in_index(store: &GroupStore, internal_label: u64) -> Result<Vec<T
 ///
 /// Returns whether any task has changed, and when a period that still waits will next raise an alert. The clock has to
 /// stop at that time.
-pub(crate) async fn check_now(groups: &Groups, now_ms: u64) -> Result<PeriodCheck, StoreError> {
+pub(crate) async fn check_now(groups: &Groups, directory: &Directory, now_ms: u64) -> Result<PeriodCheck, StoreError> {
     let mut commits = Vec::new();
     let mut next_alert_ms = None;
     // Caches which dates the parents have finished, because many tasks may wait for the same ones.
@@ -528,7 +535,7 @@ pub(crate) async fn check_now(groups: &Groups, now_ms: u64) -> Result<PeriodChec
             // A node with the test clock holds every Raft group, so all parents are local.
             answer_from_local_parents(groups, &view, &mut parent_progress, now_ms)?;
 
-            let decision = decide_periods(&group, &view, &parent_progress, now_ms)?;
+            let decision = decide_periods(&group, &view, &parent_progress, directory, now_ms)?;
             next_alert_ms = earliest(next_alert_ms, decision.alert_ms);
             if let Some(op) = decision.op {
                 commits.push(try_commit(group.clone(), op));

@@ -322,11 +322,10 @@ impl Lanes {
         self.change(target, |lane| lane.mark = mark);
     }
 
-    /// The first position at which there is an entry in memory or a mark, without expired records.
-    pub(super) fn oldest(&self) -> Option<DuePosition> {
+    /// The first position at which each lane has an entry in memory or a mark, without expired records.
+    pub(super) fn oldest_of_each(&self) -> impl Iterator<Item = (Target, DuePosition)> {
         let lanes = self.by_target.iter().filter(|(target, _)| is_of_fires(**target));
-        let first = |(_, lane): (&Target, &Lane)| lane.first.into_iter().chain(lane.mark).min();
-        lanes.filter_map(first).min()
+        lanes.filter_map(|(target, lane)| Some((*target, lane.first.into_iter().chain(lane.mark).min()?)))
     }
 
     /// Number of entries before this instant, without expired records.

@@ -152,7 +152,7 @@ impl OwnActivity for ActivitySources {
                 sync_us: value(&self.metrics.wal.latest_sync_us),
                 ..self
                     .dispatcher
-                    .activity(now_ms, directory.user_flows().map(|(key, _)| key))
+                    .activity(now_ms, directory.limited_flow_keys(now_ms).into_iter())
             };
             let led: Vec<Group> = self
                 .groups

@@ -40,7 +40,7 @@ impl GaugeSources {
         fire.overdue
             .set(self.windows.overdue(now_ms) + queued + unserved.overdue);
         let unserved_ms = unserved.oldest_ms.map_or(0, |at_ms| now_ms.saturating_sub(at_ms));
-        fire.behind_ms.set(self.windows.behind_ms(now_ms).max(unserved_ms));
+        fire.behind_ms.set(self.dispatcher.behind_ms(now_ms).max(unserved_ms));
         self.dispatcher.measure_bursts(now_ms);
         fire.breakers_open.set(self.dispatcher.silent_targets());
         let view = self.view.borrow().clone();

@@ -16,7 +16,7 @@ use xcron_cluster::router::{Consistency, EndedFire};
 use xcron_core::access::Scope;
 use xcron_core::explain::{explain, explain_due, opening_dues, schedule};
 use xcron_core::features::calendars::running_out_warning;
-use xcron_core::flow::{parts_of, timers_flow_of};
+use xcron_core::flow::timers_flow_of;
 use xcron_core::form;
 use xcron_core::intent::first_due_of_new;
 use xcron_core::reason::Reason;
@@ -199,12 +199,13 @@ pub(super) async fn explanation(
 fn limits(api: &ApiState, view: &TaskView, language: Language) -> Option<String> {
     let definition = &view.task.definition;
     let directory = api.directory.known()?;
-    let keys = directory.governing_flow_keys(&view.task.id, definition.flow.as_deref(), &definition.callback.url);
+    let now_ms = api.clock.wall_ms();
+    let keys = directory.governing_flow_keys(&view.task.id, definition, now_ms);
     if directory.holds_firing() {
         let told = language.t("All runs in the cluster are on hold until an operator resumes them.");
         return Some(told.into());
     }
-    let of_flows = (keys.iter()).filter_map(|key| Some(directory.flows.get(key)?.in_words(parts_of(key).1, language)));
+    let of_flows = (keys.iter()).filter_map(|key| directory.flow_in_words(key, now_ms, language));
     let quota = directory.fire_quota(view.task.id.namespace());
     let rate = (quota.attempts_per_second).map(|most| language.t("begin at most {}").with(format!("{most}/s")));
     let at_once = (quota.callbacks_in_flight).map(|most| language.t("run at most {} at a time").with(most));

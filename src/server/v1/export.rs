@@ -50,7 +50,9 @@ async fn limits(State(api): Shared, context: Context, only: Option<Namespace>) -
         let message = format!("{sealed}; add their key to header_key_file on every node");
         ApiError::new(Code::Unavailable, message)
     })?;
-    Ok(Ndjson((limit_lines_of(&directory, only) + &alerting).into()))
+    Ok(Ndjson(
+        (limit_lines_of(&directory, only, api.clock.wall_ms()) + &alerting).into(),
+    ))
 }
 
 static TASKS: Operation = Operation {

@@ -5,7 +5,6 @@ use std::marker::PhantomData;
 
 use axum::extract::State;
 
-use crate::Shared;
 use crate::auth::audit::Change;
 use crate::http::call::{timed_out, within};
 use crate::http::{ApiError, Json, JsonBytes, Operation, Path, PathParameter, QueryFirst, Routes, WithExtension};
@@ -13,13 +12,16 @@ use crate::v1::directory::{ResourceCaller, ResourceRequest, known};
 use crate::v1::list::Matching;
 use crate::v1::merge_patch::{self, MergePatch};
 use crate::v1::resource::List;
+use crate::{ApiState, Shared};
 use xcron_core::activity::{self, FLOW_RATE_SECS};
 use xcron_core::directory::resource::Resource;
 use xcron_core::directory::{Directory, Edit};
 use xcron_core::flow::{self, Pace, flow_key, is_timers_flow, looks_like_host, parts_of};
 use xcron_core::form::side_effects;
 use xcron_core::target::bare_target;
-use xcron_types::flows::{Flow, FlowActivity, FlowLimits, FlowListQuery, FlowPause, FlowWriteQuery, PauseFlow};
+use xcron_types::flows::{
+    Flow, FlowActivity, FlowLimits, FlowListQuery, FlowPause, FlowWriteQuery, PAUSE_DAYS_MAX, PauseFlow,
+};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::json::{Timestamp, must_be};
 use xcron_types::limits::{FLOW_NAME_BYTES_MAX, NOTE_CHARS_MAX};
@@ -81,10 +83,11 @@ async fn list(
     }
     .unzip();
     let (directory, active) = (known(&api)?, observed.as_ref().map(|observed| &observed.flows));
-    let keys = (directory.flows.keys()).chain(active.into_iter().flat_map(BTreeMap::keys));
+    let now_ms = api.clock.wall_ms();
+    let keys = (directory.limited_flow_keys(now_ms).into_iter()).chain(active.into_iter().flat_map(BTreeMap::keys));
     let keys: BTreeSet<&String> = keys.filter(|key| parts_of(key).0 == namespace.as_str()).collect();
     let flows = keys.into_iter().map(|key| {
-        let mut shown = public(&directory, key);
+        let mut shown = public(&directory, key, now_ms);
         shown.activity = active.map(|active| public_activity(active.get(key).copied().unwrap_or_default()));
         shown.learned = measured
             .as_ref()
@@ -107,7 +110,7 @@ async fn get(
     Path(FlowName(name)): Path<FlowName>,
     namespace: Namespace,
 ) -> Result<Json<Flow>, ApiError> {
-    let mut shown = public(&*known(&api)?, &flow_key(&namespace, &name));
+    let mut shown = public(&*known(&api)?, &flow_key(&namespace, &name), api.clock.wall_ms());
     if is_timers_flow(&name) {
         shown.handler_flows = Some(true);
     }
@@ -182,10 +185,10 @@ async fn set_limits(
 static PAUSE: Operation = Operation {
     id: "pauseFlow",
     summary: "Pause a flow",
-    description: "No new callbacks start; for a target, also those of named flows. Nothing is skipped: due runs wait until the \
-                  flow is resumed.",
+    description: "No new callbacks start; for a target, also those of named flows. Due runs wait until the \
+                  flow is resumed, or until `until`. Another pause replaces the end.",
     scope: Some(Scope::Operate),
-    problems: &[EDITS],
+    problems: &[EDITS, &[Code::Past]],
     examples: &[r#"{"note":"receiver maintenance"}"#],
     ..Operation::post("/v1/flows/{name}/pause")
 };
@@ -197,15 +200,41 @@ async fn pause(
     QueryFirst(query): QueryFirst<FlowWriteQuery>,
     body: Option<Json<PauseFlow>>,
 ) -> Result<Json<Flow>, ApiError> {
-    let note = body.and_then(|Json(body)| body.note).unwrap_or_default();
+    let PauseFlow { note, until } = body.map(|Json(body)| body).unwrap_or_default();
+    let note = note.unwrap_or_default();
     if note.chars().count() > NOTE_CHARS_MAX {
         return Err(must_be("note", format!("at most {NOTE_CHARS_MAX} characters")).into());
     }
     let at_ms = api.clock.wall_ms();
+    if let Some(until) = until {
+        check_end_of_pause(&api, until, at_ms)?;
+    }
+
     let pause = flow::FlowPause { at_ms, note };
     let call = caller.call(known(&api)?, api, name);
     let queries = (query, ResourceQuery::default());
-    edit(call, queries, |key| Edit::PauseFlow(key, Some(pause))).await
+    match until {
+        Some(until) => edit(call, queries, |key| Edit::PauseFlowUntil(key, pause, until.as_millis())).await,
+        None => edit(call, queries, |key| Edit::PauseFlow(key, Some(pause))).await,
+    }
+}
+
+fn check_end_of_pause(api: &ApiState, until: Timestamp, now_ms: u64) -> Result<(), ApiError> {
+    if until.as_millis() <= now_ms {
+        let now = Timestamp::from_millis(now_ms);
+        return Err(ApiError::new(
+            Code::Past,
+            format!("`until` is in the past: it is now {now}"),
+        ));
+    }
+    if until.as_millis() - now_ms > PAUSE_DAYS_MAX * 24 * 3_600_000 {
+        return Err(must_be("until", format!("at most {PAUSE_DAYS_MAX} days from now")).into());
+    }
+    if !api.directory.is_upgraded() {
+        let message = "`until` needs this release on all nodes: complete the upgrade, or pause without an end";
+        return Err(ApiError::malformed(message));
+    }
+    Ok(())
 }
 
 static RESUME: Operation = Operation {
@@ -224,7 +253,14 @@ async fn resume(
     _: Option<JsonBytes<EmptyRequest>>,
 ) -> Result<Json<Flow>, ApiError> {
     let call = caller.call(known(&api)?, api, name);
-    edit(call, Default::default(), |key| Edit::PauseFlow(key, None)).await
+    let at_ms = call.api.clock.wall_ms();
+
+    // The previous release cannot read `ResumeFlow`, and has no pause with an end that would need it.
+    if call.api.directory.is_upgraded() || !call.directory.timed_pauses.is_empty() {
+        edit(call, Default::default(), |key| Edit::ResumeFlow(key, at_ms)).await
+    } else {
+        edit(call, Default::default(), |key| Edit::PauseFlow(key, None)).await
+    }
 }
 
 /// Makes the edit, and returns the flow as it is afterwards. A pause is urgent, so this does not read the newest directory first.
@@ -235,16 +271,16 @@ async fn edit(
 ) -> Result<Json<Flow>, ApiError> {
     let (key, bytes) = (call.resource_key(), call.name.len());
     let is_imported = query.imported == Some(true) && !call.caller.is_limited_to_one_namespace();
-    if bytes > FLOW_NAME_BYTES_MAX && !is_imported && !call.directory.flows.contains_key(&key) {
+    let is_new = !call.directory.flows.contains_key(&key) && !call.directory.timed_pauses.contains_key(&key);
+    if bytes > FLOW_NAME_BYTES_MAX && !is_imported && is_new {
         let message = format!("the flow's name must be at most {FLOW_NAME_BYTES_MAX} bytes, not {bytes}");
         return Err(ApiError::malformed(message));
     }
 
     let edit = edit(call.resource_key());
-    let is_new = !call.directory.flows.contains_key(&key);
     let holds_nothing_back = match &edit {
         Edit::PaceFlow(_, pace) => *pace == Pace::default(),
-        other => matches!(other, Edit::PauseFlow(_, None)),
+        other => matches!(other, Edit::PauseFlow(_, None) | Edit::ResumeFlow(..)),
     };
     if is_new && !holds_nothing_back && query.imported != Some(true) {
         refuse_bare_host(&call).await?;
@@ -256,7 +292,7 @@ async fn edit(
     } else {
         &*known
     };
-    Ok(Json(public(after, &key)))
+    Ok(Json(public(after, &key, call.api.clock.wall_ms())))
 }
 
 /// Refuses a name such as `api.example` unless a task has it as its `flow`, because it would not limit that host.
@@ -291,16 +327,17 @@ async fn has_task(call: &ResourceRequest) -> Result<bool, ApiError> {
     Ok(false)
 }
 
-fn public(directory: &Directory, key: &str) -> Flow {
-    let flow::FlowLimits { pace, pause } = directory.flows.get(key).cloned().unwrap_or_default();
+fn public(directory: &Directory, key: &str, now_ms: u64) -> Flow {
+    let pace = directory.flow_pace(key);
 
     let mut flow = Flow::default();
     parts_of(key).1.clone_into(&mut flow.name);
     flow.rate = pace.rate.map(|rate| rate.to_string());
     flow.concurrency = pace.concurrency;
-    flow.paused = pause.map(|pause| FlowPause {
+    flow.paused = directory.flow_pause(key, now_ms).map(|pause| FlowPause {
         at: Timestamp::from_millis(pause.at_ms),
         note: pause.note,
+        until: directory.flow_pause_end_ms(key, now_ms).map(Timestamp::from_millis),
     });
     flow.owner = directory.owner(flow::FlowLimits::WORD, key).cloned();
     flow

@@ -165,7 +165,7 @@ impl ReportInputs {
         findings.extend(unreadable_work(api, &self.unfinished_work));
         findings.extend(self.unfinished_work.findings);
         findings.extend(self.calendar_and_channel_findings);
-        findings.extend(check_flows(directory, &self.cluster.cached));
+        findings.extend(check_flows(directory, &self.cluster.cached, api.clock.wall_ms()));
 
         // The alert rules are stored in the directory. If that is not loaded, they would all seem to be missing.
         if self.is_directory_loaded {
@@ -504,11 +504,15 @@ async fn check_channels(api: &ApiState, namespace: &str, visibility: UrlVisibili
 
 /// Returns findings for flows (queues of callbacks) that are paused, or whose receiver does not respond. The findings
 /// have only the severity `Note`, because the health report lists the delayed runs separately once they are overdue.
-fn check_flows(directory: &Directory, cached_view: &Observation) -> Vec<HealthFinding> {
+fn check_flows(directory: &Directory, cached_view: &Observation, now_ms: u64) -> Vec<HealthFinding> {
     let mut findings = Vec::new();
-    for (key, limits) in directory.user_flows() {
-        if limits.pause.is_some() {
-            findings.push(flow_finding(key, "paused", "flow resume"));
+    for key in directory.limited_flow_keys(now_ms) {
+        if directory.is_flow_paused(key, now_ms) {
+            let mut finding = flow_finding(key, "paused", "flow resume");
+            if let Some(until_ms) = directory.flow_pause_end_ms(key, now_ms) {
+                finding.message = format!("{} until {}", finding.message, Timestamp::from_millis(until_ms));
+            }
+            findings.push(finding);
         }
     }
 

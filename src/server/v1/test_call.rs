@@ -15,7 +15,6 @@ use crate::v1::directory::load_directory;
 use crate::v1::writes::task_id;
 use crate::{ApiState, Shared};
 use xcron_core::directory::Directory;
-use xcron_core::flow::parts_of;
 use xcron_core::form::defaults::Defaults;
 use xcron_core::form::{details, read};
 use xcron_core::op::Skipped;
@@ -359,7 +358,7 @@ async fn build_test_task(
     let directory = load_directory(api, timeout).await?;
     directory.attach_calendar(namespace.as_str(), &mut definition.bounds);
     // A test call must not reach a receiver for which an operator has paused the real runs.
-    check_not_paused(&directory, &id, &definition)?;
+    check_not_paused(&directory, &id, &definition, api.clock.wall_ms())?;
 
     Ok(with_stored_or_new_state(id, definition, stored, now_ms))
 }
@@ -416,20 +415,15 @@ fn restore_secrets(callback: &mut Callback, stored: Option<&Callback>) -> Result
 }
 
 /// Refuses a test call if real runs would not be sent either: all runs are on hold, or the task's flow is paused.
-fn check_not_paused(directory: &Directory, id: &TaskId, definition: &Definition) -> Result<(), ApiError> {
+fn check_not_paused(directory: &Directory, id: &TaskId, definition: &Definition, now_ms: u64) -> Result<(), ApiError> {
     if directory.holds_firing() {
         let message = "the test call was not sent: all runs are on hold";
         return Err(ApiError::new(Code::DeliveryPaused, message));
     }
 
-    // A flow is a set of tasks that share a queue and limits. More than one flow can apply to a task.
-    let flow_keys = directory.governing_flow_keys(id, definition.flow.as_deref(), &definition.callback.url);
-    for key in &flow_keys {
-        if directory.flows.get(key).is_some_and(|limits| limits.pause.is_some()) {
-            let (_namespace, name) = parts_of(key);
-            let message = format!("the test call was not sent: {name} is paused");
-            return Err(ApiError::new(Code::DeliveryPaused, message));
-        }
+    if let Some(name) = directory.paused_flow_of(id, definition, now_ms) {
+        let message = format!("the test call was not sent: {name} is paused");
+        return Err(ApiError::new(Code::DeliveryPaused, message));
     }
     Ok(())
 }

@@ -1,18 +1,18 @@
 //! Decides which runs and periods of a task are overdue. Instants are in milliseconds since the Unix epoch.
 
+use std::ops::Range;
 use std::sync::Arc;
 
 use crate::directory::Directory;
 use crate::features::calendars::waits_for_calendar;
 use crate::features::overdue::item::{Cause, Resumption, UnfinishedWork};
 use crate::features::periods::owed::unfinished_periods;
-use crate::flow::parts_of;
 use crate::retry::RetryPlan;
 use crate::task::{FireKey, Life, LiveFire, Outcome, Phase, Task, TaskState, TaskView, Trigger};
 use xcron_schedule::steps;
 use xcron_types::id::TaskId;
 
-pub(super) const DEFAULT_OVERDUE_AFTER_MS: u64 = 15 * 60_000;
+pub const DEFAULT_OVERDUE_AFTER_MS: u64 = 15 * 60_000;
 /// The deadline of work that cannot become overdue for now.
 const NO_DEADLINE: u64 = u64::MAX;
 
@@ -45,25 +45,18 @@ pub struct Assessment<'a> {
 
 /// The operator's setting that keeps all runs of a task from being sent, if there is one. In order of precedence: the
 /// cluster is frozen, all runs are on hold, or the task's flow is paused.
-fn setting_that_blocks_runs(task: Option<&Task>, directory: &Directory) -> Option<Cause> {
+fn setting_that_blocks_runs(task: Option<&Task>, context: &OverdueContext) -> Option<Cause> {
+    let directory = &context.directory;
     if directory.is_frozen() {
         return Some(Cause::Frozen);
     }
     if directory.holds_firing() {
         return Some(Cause::Held);
     }
-    // Skip building the flow keys if no flow has settings, and so none is paused.
-    if directory.flows.is_empty() {
-        return None;
-    }
 
     let Task { id, definition, .. } = task?;
-    // Several flows can govern one task, and pausing any of them blocks its runs.
-    let flow_keys = directory.governing_flow_keys(id, definition.flow.as_deref(), &definition.callback.url);
-    let is_paused = |key: &&String| directory.flows.get(*key).is_some_and(|limits| limits.pause.is_some());
-    let paused_key = flow_keys.iter().find(is_paused)?;
-    let (_namespace, flow_name) = parts_of(paused_key);
-    Some(Cause::FlowPaused(flow_name.to_owned()))
+    let paused_flow = directory.paused_flow_of(id, definition, context.now_ms)?;
+    Some(Cause::FlowPaused(paused_flow))
 }
 
 /// The earliest time for the next attempt of a persistent run, if that is too far away to call the run's recovery prompt.
@@ -92,12 +85,12 @@ impl<'a> Assessment<'a> {
         if let Some(calendar) = task.and_then(|task| calendar_that_blocks_schedule(task, state, context.now_ms)) {
             attribute_to_calendar(&mut items, state, calendar);
         }
-        attribute_to_operator_setting(&mut items, task, &context.directory);
+        attribute_to_operator_setting(&mut items, task, context);
         if let Some(task) = task {
             mark_retries_as_recovering(&mut items, task, state, context.now_ms);
         }
 
-        let deadlines = Deadlines::new(task, state);
+        let deadlines = Deadlines::new(task, state, &context.directory);
         let mut unfinished = Vec::with_capacity(items.len());
         for item in items {
             let deadline_ms = deadlines.deadline_ms(&item);
@@ -165,11 +158,11 @@ fn attribute_to_calendar(items: &mut [UnfinishedWork], state: &TaskState, calend
 
 /// If an operator has stopped the task's runs, for example by pausing its flow, names that setting as the cause of each
 /// item that is waiting to be sent.
-fn attribute_to_operator_setting(items: &mut [UnfinishedWork], task: Option<&Task>, directory: &Directory) {
+fn attribute_to_operator_setting(items: &mut [UnfinishedWork], task: Option<&Task>, context: &OverdueContext) {
     if items.is_empty() {
         return;
     }
-    let Some(setting) = setting_that_blocks_runs(task, directory) else {
+    let Some(setting) = setting_that_blocks_runs(task, context) else {
         return;
     };
 
@@ -212,13 +205,16 @@ struct Deadlines<'a> {
     created_ms: u64,
     /// Until when the task's running job may take by default, or 0 if it gets no extra time.
     job_allowed_until_ms: u64,
+    /// The pauses with an end of the task's flows, sorted by their start.
+    flow_pauses: Vec<Range<u64>>,
 }
 
 impl<'a> Deadlines<'a> {
     /// `task` is `None` for a deleted task, which gets the default deadlines.
-    fn new(task: Option<&Task>, state: &'a TaskState) -> Self {
+    fn new(task: Option<&Task>, state: &'a TaskState, directory: &Directory) -> Self {
         Self {
             state,
+            flow_pauses: task.map(|task| directory.timed_pauses_of(task)).unwrap_or_default(),
             overdue_after_ms: task.and_then(|task| task.definition.overdue_after_ms),
             created_ms: task.map_or(0, |task| task.created_ms),
             job_allowed_until_ms: task.map_or(0, |task| first_due_after_job_start_ms(task, state)),
@@ -228,10 +224,22 @@ impl<'a> Deadlines<'a> {
     /// When `item` becomes overdue.
     fn deadline_ms(&self, item: &UnfinishedWork) -> u64 {
         let due_ms = item.due_ms.max(self.created_ms);
-        match self.overdue_after_ms {
+        let mut deadline_ms = match self.overdue_after_ms {
             Some(overdue_after_ms) => due_ms.saturating_add(overdue_after_ms),
             None => self.default_deadline_ms(item, due_ms),
+        };
+        if !item.cause.depends_on_receiver() {
+            return deadline_ms;
         }
+
+        let allowed_ms = self.overdue_after_ms.unwrap_or(DEFAULT_OVERDUE_AFTER_MS);
+        for pause in &self.flow_pauses {
+            // Work that was overdue before the pause stays overdue. Otherwise its incident would look resolved.
+            if deadline_ms > pause.start {
+                deadline_ms = deadline_ms.max(pause.end.saturating_add(allowed_ms));
+            }
+        }
+        deadline_ms
     }
 
     /// When `item` becomes overdue if its task sets no `overdue_after`. That is normally 15 minutes after `due_ms`.

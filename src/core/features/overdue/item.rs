@@ -87,6 +87,27 @@ impl Cause {
         )
     }
 
+    /// Whether the work would finish by itself if its receiver could be called, so that maintenance explains its delay.
+    pub(super) fn depends_on_receiver(&self) -> bool {
+        match self {
+            Self::Queued
+            | Self::Running
+            | Self::Retrying(_)
+            | Self::Recovering(..)
+            | Self::FlowPaused(_)
+            | Self::EarlierPeriod(_) => true,
+            Self::Parent { has_alerted, .. } => !has_alerted,
+            Self::Paused
+            | Self::Held
+            | Self::Frozen
+            | Self::CalendarEnded(_)
+            | Self::NotStarted
+            | Self::Failed(_)
+            | Self::RetriedByClient(_)
+            | Self::TaskOrPeriodRemoved(_) => false,
+        }
+    }
+
     /// How the last attempt ended, for a failed or retrying item. `None` for other causes.
     pub(super) fn reason(&self) -> Option<Reason> {
         match self {

@@ -33,6 +33,8 @@ pub struct FinishedRun<'a> {
     finished_ms: u64,
     pub created_ms: u64,
     pub overdue_after_ms: Option<u64>,
+    /// The end of the latest pause with an end of the task's flows, or 0.
+    pub paused_until_ms: u64,
     /// The whole task. Needed only if it has `period`.
     pub task: Option<&'a Task>,
 }
@@ -47,6 +49,7 @@ impl<'a> FinishedRun<'a> {
             finished_ms,
             created_ms: 0,
             overdue_after_ms: None,
+            paused_until_ms: 0,
             task: None,
         }
     }
@@ -61,7 +64,8 @@ impl<'a> FinishedRun<'a> {
         // The deadline counts from the write that created, changed or resumed the task, if that is later.
         let due_ms = self.due_ms();
         let written_ms = self.state.last_write_ms().unwrap_or(0).max(self.created_ms);
-        let from_ms = due_ms.max(written_ms).max(marks.map_or(0, |marks| marks.resumed_ms));
+        let resumed_ms = marks.map_or(0, |marks| marks.resumed_ms).max(self.paused_until_ms);
+        let from_ms = due_ms.max(written_ms).max(resumed_ms);
 
         let deadline_ms = from_ms + self.overdue_after_ms.unwrap_or(DEFAULT_OVERDUE_AFTER_MS);
         (self.finished_ms > deadline_ms).then(|| self.finished_ms - due_ms)

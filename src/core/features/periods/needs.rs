@@ -116,7 +116,15 @@ impl DependencyCheck {
 ///
 /// 1. If `answers` lacks a parent's answer, the result lists the questions to send.
 /// 2. Once `answers` is complete, the result has the operation that stores any changes.
-pub fn judge(task: &Task, state: &TaskState, answers: &ParentAnswers, now_ms: u64) -> DependencyCheck {
+///
+/// A wait counts only from `paused_until_ms`, the end of a pause of the task's flows.
+pub fn judge(
+    task: &Task,
+    state: &TaskState,
+    answers: &ParentAnswers,
+    paused_until_ms: u64,
+    now_ms: u64,
+) -> DependencyCheck {
     let mut next_steps = DependencyCheck::default();
     let Some((ledger, rule)) = state.ledger.as_deref().zip(task.definition.period.as_deref()) else {
         return next_steps;
@@ -127,6 +135,7 @@ pub fn judge(task: &Task, state: &TaskState, answers: &ParentAnswers, now_ms: u6
         parents: &parents,
         answers,
         alert_after_ms: rule.alert_after_ms,
+        paused_until_ms,
         now_ms,
     };
 
@@ -198,6 +207,7 @@ struct ParentChecker<'a> {
     answers: &'a ParentAnswers,
     /// How long a period may wait for a parent before it is overdue.
     alert_after_ms: u64,
+    paused_until_ms: u64,
     now_ms: u64,
 }
 
@@ -244,7 +254,7 @@ impl<'a> ParentChecker<'a> {
         }
 
         // The wait begins once both the parent's period and the child's could have started.
-        let child_ready_ms = entry.due_ms.max(entry.not_before_ms);
+        let child_ready_ms = entry.due_ms.max(entry.not_before_ms).max(self.paused_until_ms);
         let waiting_since_ms = blocker.parent_period.due_ms.max(child_ready_ms);
         let overdue_ms = waiting_since_ms + self.alert_after_ms;
         let is_overdue = overdue_ms <= self.now_ms;

@@ -19,6 +19,7 @@ use xcron_core::features::alerts::conditions::CheckContext;
 use xcron_core::features::alerts::rule::Conditions;
 use xcron_core::features::alerts::rules::{GroupRule, RuleSet};
 use xcron_core::features::alerts::shared::SharedOp;
+use xcron_core::features::overdue::assess::DEFAULT_OVERDUE_AFTER_MS;
 use xcron_core::features::periods::coarse::coarsened;
 use xcron_core::op::alert::AlertOp;
 use xcron_core::secondary_index::{Facet, periodic};
@@ -255,7 +256,9 @@ async fn raise_alerts(
 ) -> Result<(), StoreError> {
     let mut proposals = Vec::new();
     for (count, key) in (1..).zip(candidates) {
-        if let Some(op) = alert_op_for(leader, rules, key, now_ms)? {
+        if let Some(op) = alert_op_for(leader, rules, key, now_ms)?
+            && !is_in_maintenance(leader, key, now_ms)?
+        {
             proposals.push(leader.propose(op));
         }
         if count % TASKS_AT_ONCE == 0 {
@@ -266,6 +269,16 @@ async fn raise_alerts(
     // Await the proposals concurrently. Failures are ignored, because the next scan finds the same tasks again.
     join_all(proposals).await;
     Ok(())
+}
+
+/// Whether a flow's pause with an end holds the task, or has ended so recently that the task may still be catching up.
+fn is_in_maintenance(leader: &Leader, key: TaskKey, now_ms: u64) -> Result<bool, StoreError> {
+    let Some((directory, task)) = leader.shared.directory().zip(leader.group.store().task(key)?) else {
+        return Ok(false);
+    };
+    let allowed_ms = task.definition.overdue_after_ms.unwrap_or(DEFAULT_OVERDUE_AFTER_MS);
+    let pauses = directory.timed_pauses_of(&task);
+    Ok(pauses.iter().any(|pause| now_ms < pause.end + allowed_ms))
 }
 
 /// Each namespace's resume position in a scan of its own tasks by id.

@@ -78,7 +78,7 @@ export class Flows extends Named<Schemas["Flow"], Schemas["FlowLimits"]> {
     return this.sender.send("PATCH", this.path(name), { ...options, body, safety: "idempotent" });
   }
 
-  /** Pauses a flow (a set of tasks that share a queue). Its tasks send no callbacks until the flow is resumed. */
+  /** Pauses a flow (a set of tasks that share a queue). Its tasks send no callbacks until the pause ends. */
   async pause(name: string, body: Schemas["PauseFlow"] = {}, options?: CallOptions): Promise<Schemas["Flow"]> {
     return this.sender.send("POST", `${this.path(name)}/pause`, { ...options, body, safety: "idempotent" });
   }

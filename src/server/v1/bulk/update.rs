@@ -98,7 +98,7 @@ impl Updater {
         let mut move_record = None;
         if let Some(url_move) = &edit.url_move {
             filter.target.get_or_insert_with(|| url_move.from.origin.clone());
-            notes_on_settings = unmoved_settings(&*known(api)?, namespace, url_move);
+            notes_on_settings = unmoved_settings(&*known(api)?, namespace, url_move, api.clock.wall_ms());
 
             let (from, to) = (url_move.from.origin.clone(), url_move.to.origin.clone());
             if from != to && api.directory.is_upgraded() {
@@ -266,7 +266,7 @@ impl Updater {
 }
 
 /// Names the settings that stay with the old target, and the limits that tasks will find at the new one.
-fn unmoved_settings(directory: &Directory, namespace: &Namespace, url_move: &UrlMove) -> Vec<String> {
+fn unmoved_settings(directory: &Directory, namespace: &Namespace, url_move: &UrlMove, now_ms: u64) -> Vec<String> {
     let old = &url_move.from.origin;
     let new = &url_move.to.origin;
     let mut notes = Vec::new();
@@ -282,17 +282,14 @@ fn unmoved_settings(directory: &Directory, namespace: &Namespace, url_move: &Url
             let copy = command(namespace.as_str(), "flow update", new, &flags.concat());
             notes.push(format!("The limits of {old} do not move. To copy them, use `{copy}`."));
         }
-        if limits.pause.is_some() {
-            notes.push(format!(
-                "The pause of {old} does not move, and no longer holds a task that has moved."
-            ));
-        }
     }
-    if let Some(limits) = directory.flows.get(&flow_key(namespace, new)) {
+    if directory.is_flow_paused(&flow_key(namespace, old), now_ms) {
         notes.push(format!(
-            "The new target has settings of its own. {}",
-            limits.in_words(new, Language::English)
+            "The pause of {old} does not move, and no longer holds a task that has moved."
         ));
+    }
+    if let Some(settings) = directory.flow_in_words(&flow_key(namespace, new), now_ms, Language::English) {
+        notes.push(format!("The new target has settings of its own. {settings}"));
     }
 
     let channels = directory.resources_of::<Channel>(namespace.as_str());

@@ -405,7 +405,7 @@ def patch_flow(name: str, /, **patch: Unpack[t.FlowLimits]) -> Call[t.Flow]:
 
 
 def pause_flow(name: str, /, **pause: Unpack[t.PauseFlow]) -> Call[t.Flow]:
-    """Pauses a flow (a set of tasks that share a queue). Its tasks send no callbacks until the flow is resumed."""
+    """Pauses a flow (a set of tasks that share a queue). Its tasks send no callbacks until the pause ends."""
     return Call("POST", _path("flows", name, "/pause"), IDEMPOTENT, pause)
 
 

@@ -1,0 +1,77 @@
+//! Sends the work that a flow's pause with an end has held as if it had not been late (`core/directory/timed_pauses.rs`).
+
+use crate::dispatch::Dispatcher;
+use crate::window::Window;
+use xcron_cluster::raft::Group;
+use xcron_core::apply::View;
+use xcron_core::directory::Directory;
+use xcron_core::task::{Task, TaskState};
+
+/// How long after a pause new due times may still be waiting behind its backlog. A shorter pause gets its own length.
+const CATCH_UP_MS_MAX: u64 = 15 * 60_000;
+
+/// What the pauses with an end of a task's flows mean for its next attempts.
+#[derive(Clone, Copy, Default)]
+pub(super) struct AfterPause {
+    /// The end of the latest pause, or 0. Lateness and the age of a retry count from then at the earliest.
+    pub(super) until_ms: u64,
+    /// Whether a pause has held up the task's next due time, which therefore runs even if later ones have come.
+    pub(super) keeps_due_time: bool,
+}
+
+impl Dispatcher {
+    /// The time by which this node decides whether a pause has ended.
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.0.parts.trusted_clock.best_ms()
+    }
+
+    /// Has this node look for ended pauses at once, instead of within a second.
+    pub(crate) fn revisit_pauses(&self) {
+        self.0.wanted.notify_one();
+    }
+
+    pub(super) fn after_pause(&self, task: &Task, state: &TaskState) -> AfterPause {
+        let mut after = AfterPause::default();
+        let Some(directory) = self.known_directory() else {
+            return after;
+        };
+
+        for pause in directory.timed_pauses_of(task) {
+            let caught_up_ms = pause.end + pause.end.saturating_sub(pause.start).min(CATCH_UP_MS_MAX);
+            after.until_ms = after.until_ms.max(pause.end);
+            after.keeps_due_time |= state.next_start_ms().is_some_and(|start_ms| start_ms <= caught_up_ms);
+        }
+        after
+    }
+
+    /// Age of the oldest due time without an outcome in the groups that this node leads, in milliseconds. For a run
+    /// that a pause with an end holds, it counts from that end.
+    pub fn behind_ms(&self, now_ms: u64) -> u64 {
+        let parts = &self.0.parts;
+        let Some(directory) = self.known_directory().filter(|known| !known.timed_pauses.is_empty()) else {
+            return parts.windows.behind_ms(now_ms);
+        };
+
+        let groups = parts.groups.with_tasks();
+        let oldest_ms = groups.filter_map(|group| self.expected_since_ms(&group, &directory, now_ms));
+        now_ms.saturating_sub(oldest_ms.min().unwrap_or(now_ms))
+    }
+
+    /// The earliest time at which an unfinished run of the group could have started, and at most `now_ms`. Reads at
+    /// most one task of each flow in memory. `None` if this node does not lead the group.
+    fn expected_since_ms(&self, group: &Group, directory: &Directory, now_ms: u64) -> Option<u64> {
+        let read = |window: &mut Window| Some((window.scanned_to_ms()?, window.oldest_of_each_flow()));
+        let (scanned_to_ms, oldest_runs) = self.0.parts.windows.of(group.id()).with(read)??;
+
+        let mut since_ms = scanned_to_ms.min(now_ms);
+        for (due_ms, key) in oldest_runs {
+            if due_ms < since_ms {
+                // A run whose task cannot be read counts as late.
+                let task = group.store().task(key).ok().flatten();
+                let paused_until_ms = task.map_or(0, |task| directory.paused_until_ms(&task));
+                since_ms = since_ms.min(due_ms.max(paused_until_ms));
+            }
+        }
+        Some(since_ms)
+    }
+}
