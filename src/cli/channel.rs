@@ -269,7 +269,15 @@ async fn write(api: &Api, show: Show, change: Change, kind: Option<ChannelKind>,
     };
 
     let response = change.mode.send(request).await.map_err(with_flag_names)?;
-    show.written(&response.body, "name")
+    show.written(&response.body, "name")?;
+
+    let stored: Channel = serde_json::from_slice(&response.body)?;
+    if is_new && stored.used_by.is_empty() && !change.mode.dry_run {
+        crate::complain(&format!(
+            "next: no alert rule sends to this channel yet; 'xcron alert set {name} --channel {name}' adds one"
+        ));
+    }
+    Ok(())
 }
 
 /// Rewords the node's refusal of a channel, so that it names the flags of its secrets instead of the API's fields.

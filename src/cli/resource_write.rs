@@ -19,7 +19,7 @@ pub(crate) struct Notes {
 pub(crate) struct WriteMode {
     /// Only check the change, and show its result and what it would remove
     #[arg(long)]
-    dry_run: bool,
+    pub(crate) dry_run: bool,
 }
 
 impl WriteMode {

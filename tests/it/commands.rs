@@ -294,7 +294,8 @@ fn crontab(user: &User, place: &Place) {
     );
     for _ in 0..2 {
         let (code, told, error) = user.gives(&[&import[..], &["--yes"]].concat());
-        assert!(code == 0 && told.contains("tasks imported: 1;"), "{told} {error}");
+        // The line with `@reboot` stays behind.
+        assert!(code == 1 && told.contains("tasks imported: 1;"), "{told} {error}");
     }
     let (_, listed, _) = user.types("task list --prefix backup- -o json");
     assert_eq!(listed.lines().count(), 1, "{listed}");

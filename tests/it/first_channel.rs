@@ -58,6 +58,13 @@ async fn the_first_channel_hears_of_the_failures_that_no_rule_sends_there_or_ign
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_further_channel_says_that_it_needs_a_rule() {
+    let setup = with_channels(&["chat"]).await;
+    let line = format!("channel set pager --kind webhook --url {}", setup.sink.url("/ok/"));
+    setup.types(&line, 0, "xcron alert set pager --channel pager");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_rule_for_all_tasks_replaces_the_fallback_rule() {
     let setup = with_channels(&["chat"]).await;
     setup.types("alert show fallback", 0, "chat");

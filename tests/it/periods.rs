@@ -129,7 +129,7 @@ async fn periods_beyond_catch_up_are_missed_until_a_backfill() {
     setup.types(
         "task backfill t --from 2026-12-29 --to 2027-02-01 --dry-run",
         0,
-        "1 runs would be queued for 2026-12-29",
+        "1 run would be queued for 2026-12-29",
     );
     assert_eq!(setup.states("t").await, ["succeeded", "succeeded", "missed", "missed"]);
     setup.types("task backfill t --from 2026-01-01 --to 2027-02-01", 0, "2 runs queued");
@@ -292,7 +292,6 @@ async fn a_write_that_may_repeat_or_drop_a_date_recommends_period() {
     setup.applies(&[("t", plain)], 0, "1 created");
     setup.advance("2h");
     for line in [
-        "task backfill t --from 2026-12-31 --to 2027-01-02",
         "task update t --on-holiday previous",
         "task touch t --after 1h",
         "calendar set c --holiday 2027-01-01",

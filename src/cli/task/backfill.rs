@@ -101,11 +101,11 @@ impl Backfill {
             _ => String::new(),
         };
 
-        let queued = totals.queued;
+        let queued = counted(totals.queued as u64, "run");
         if self.dry_run {
-            format!("dry run: {queued} runs would be queued{details}")
+            format!("dry run: {queued} would be queued{details}")
         } else {
-            format!("{queued} runs queued{details}: 'xcron task history {id}' shows their outcomes")
+            format!("{queued} queued{details}: 'xcron task history {id}' shows their outcomes")
         }
     }
 

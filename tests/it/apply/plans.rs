@@ -121,7 +121,8 @@ async fn whatever_an_apply_changes_its_plan_has_listed() {
             let listed = step["changes"].to_string();
 
             let is_listed = match field.split('.').next() {
-                Some("revision") => true,
+                // These follow from other changes.
+                Some("revision" | "used_by") => true,
                 // Only a new schedule may affect the runs.
                 Some("next_due_at" | "outcomes" | "counts") => listed.contains(r#""field":"schedule."#),
                 _ => listed.contains(&format!(r#""field":"{field}""#)),

@@ -47,7 +47,8 @@ async fn test_call(browser: &mut Client, sink: &Sink) {
 
 /// The URL of a task that has failed is corrected. That does not start its schedule again.
 async fn edit(browser: &mut Client, sink: &Sink) {
-    let task = |path| json!({"schedule": {"after": "1s"}, "callback": {"url": sink.url(path), "body": {}}, "delivery": "at_most_once"});
+    let task =
+        |path| json!({"schedule": {"after": "1s"}, "callback": {"url": sink.url(path), "body": {}}, "retry": "none"});
     call(browser, Method::PUT, "/v1/tasks/order", task("/fail")).await;
     shows(browser, "/failed", "/tasks/order").await;
     shows(browser, "/?namespace=other", "Namespace default needs attention").await;
