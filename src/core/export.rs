@@ -33,7 +33,7 @@ use crate::features::periods::form::exported_ledger;
 use crate::form::show;
 use crate::stored::versioned;
 use crate::task::imported::ExportedRuns;
-use crate::task::{BodyForm, Life, Task, TaskState, Trigger, secret};
+use crate::task::{Api, BodyForm, Life, Task, TaskState, Trigger, secret};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::json::Timestamp;
 use xcron_types::ledgers::RetiredLedger;
@@ -105,6 +105,9 @@ struct StateLine<'a> {
     /// The open failures that `runs` lacks, because they are stored outside the task's state.
     #[serde(skip_serializing_if = "Option::is_none")]
     unlisted_failures: Option<u64>,
+    /// Whether the task comes from the original API. Omitted if its other fields show that (`task/api.rs`).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    original_api: Option<bool>,
 }
 
 /// The next due time of a periodic task, if a client has moved it.
@@ -172,6 +175,7 @@ pub struct ReadState<'a> {
     pub overdue: bool,
     #[serde(default)]
     pub unlisted_failures: u64,
+    pub original_api: Option<bool>,
 }
 
 /// Whether an export contains the task. Most finished tasks must be asked for.
@@ -257,6 +261,7 @@ fn line<'a>(task: &'a Task, state: &'a TaskState, known_at_ms: Option<u64>) -> R
             open_failures: Some(state.open_failures()).filter(|count| *count > 0),
             overdue: !is_periodic && state.next_due_ms.is_some() && state.next_due_ms <= known_at_ms,
             unlisted_failures: Some(state.failure_ranges.paged_runs()).filter(|count| *count > 0),
+            original_api: stored.unexpected_api.map(|api| api == Api::Original),
         },
         body: body.filter(|body| stored.callback.form == BodyForm::Json && body.contains(is_control)),
         original,

@@ -13,7 +13,7 @@ use crate::form::{json, outset, read, sizes};
 use crate::intent::{ImportTerms, Intent};
 use crate::stored;
 use crate::task::imported::{ExportedRuns, IMPORTED_NUMBER_MAX, ImportedState};
-use crate::task::{Definition, PauseState, Schedule};
+use crate::task::{Api, Definition, PauseState, Schedule};
 use xcron_types::id::{DEFAULT, Namespace, TaskId};
 use xcron_types::json::{Fault, Invalid, Timestamp, malformed, must_be};
 use xcron_types::limits::{BATCH_ITEM_BYTES_MAX, CONTENT_TYPE_BYTES_MAX, REQUEST_BYTES_MAX};
@@ -202,7 +202,10 @@ impl ImportRequest {
         }
 
         let namespace = Namespace::parse(id.namespace()).unwrap_or_default();
-        let (id_in_line, definition) = read::new_task(line.original_definition().as_bytes(), &namespace, now_ms)?;
+        let (id_in_line, mut definition) = read::new_task(line.original_definition().as_bytes(), &namespace, now_ms)?;
+        if let Some(is_original) = line.state.original_api {
+            definition.set_api(if is_original { Api::Original } else { Api::V1 });
+        }
         if id_in_line.is_some_and(|other| other != *id) {
             return Err(must_be("task.id", "the id in the path"));
         }
