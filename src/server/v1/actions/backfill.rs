@@ -152,7 +152,16 @@ impl Backfill<'_> {
 
         let plan: Vec<_> = dues_ms.into_iter().zip(steps).collect();
         for stretch in plan.chunk_by(|(_, step), (_, next)| step == next) {
-            self.execute(stretch, response).await?;
+            let (due_ms, _) = stretch[0];
+            match self.execute(stretch, response).await {
+                // The failure has closed since it was read, or newer ones have displaced it. The next request finds out.
+                Err(error) if error.code == Code::NotFailed && due_ms > first_ms => {
+                    response.next_from = Some(Timestamp::from_millis(due_ms));
+                    break;
+                }
+                Err(error) if error.code == Code::NotFailed => return Err(self.busy()),
+                result => result?,
+            }
         }
         Ok(())
     }
@@ -199,8 +208,13 @@ impl Backfill<'_> {
             return Ok(());
         }
 
-        let waiting = u32::try_from(waiting).unwrap_or(u32::MAX);
-        Err(error_wording("backfilled").error(Failed::Rejected(Rejection::Busy { waiting })))
+        Err(self.busy())
+    }
+
+    /// The refusal after which a client repeats its request.
+    fn busy(&self) -> ApiError {
+        let waiting = u32::try_from(self.view.state.replays()).unwrap_or(u32::MAX);
+        error_wording("backfilled").error(Failed::Rejected(Rejection::Busy { waiting }))
     }
 
     /// Executes the step that the consecutive due times of `stretch` share, and counts them in `response`.
@@ -228,7 +242,7 @@ impl Backfill<'_> {
             match write(self.api, self.action.timeout, key, id, intent, &wording).await {
                 Ok(written) => response.revision = written.revision,
                 // Another run does the failure's work.
-                Err(error) if matches!(error.code, Code::Covered | Code::NotFailed) => {
+                Err(error) if error.code == Code::Covered => {
                     response.done += stretch.len();
                     return Ok(());
                 }
