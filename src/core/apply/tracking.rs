@@ -360,9 +360,8 @@ fn task_to_track(op: &Op<'_>) -> Option<TaskKey> {
         (Op::Pause(pause), _) => Some(pause.key),
         (_, Op::Touch(touch)) => Some(touch.key),
         // An undelete needs no snapshot, because it restores the task's run-tracking state from the tombstone.
-        (_, Op::Lifecycle(LifecycleOp::Undelete(_))) => None,
         // Nor does an import, which brings that state along.
-        (Op::Import(..), _) => None,
+        (_, Op::Lifecycle(LifecycleOp::Undelete(_))) | (Op::Import(..), _) => None,
         _ => op.ends_fires_of(),
     }
 }

@@ -134,6 +134,6 @@ mod tests {
     #[test]
     fn a_new_pause_forgets_those_that_ended_long_ago() {
         let directory = after(&[pause("n/old", 1, 2), pause("n/new", PAUSES_KEPT_MS + 2, u64::MAX)]);
-        assert_eq!(Vec::from_iter(directory.timed_pauses.keys()), ["n/new"]);
+        assert_eq!(directory.timed_pauses.keys().collect::<Vec<_>>(), ["n/new"]);
     }
 }

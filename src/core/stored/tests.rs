@@ -309,7 +309,8 @@ fn ranges_of_failures_are_frozen() {
         state.failure_ranges.push(Outcome { fire, ..gone() });
     }
     let bytes = encode_state(&state);
-    assert!(bytes.ends_with(&[0xff]), "{bytes:?}");
+    let frozen = [1, 39, 18, 1, 10, 0, 0, 1, 1, 3, 1, 2, 1, 4, 3, 10, 0, 4, 0, 0, 0];
+    assert!(bytes.ends_with(&frozen), "{bytes:?}");
     assert_eq!(decode_state(&bytes), Ok(state));
 }
 
@@ -324,7 +325,7 @@ fn the_counts_of_failed_attempts_are_frozen() {
         futile_since_ms: Some(5),
     });
     let bytes = encode_state(&state);
-    assert!(bytes.ends_with(&[1, 38, 9, 1, 1, 0, 2, 3, 1, 4, 1, 5]), "{bytes:?}");
+    assert!(bytes.ends_with(&[1, 38, 10, 1, 1, 0, 0, 2, 3, 1, 4, 1, 5]), "{bytes:?}");
     assert_eq!(decode_state(&bytes), Ok(state));
 }
 

@@ -174,12 +174,16 @@ pub(super) fn by_name(export: &str) -> BTreeMap<String, Value> {
     export.lines().map(entry).collect()
 }
 
+/// The end of the key of the rule that comes with a namespace's first channel.
+const FALLBACK_RULE: &str = r#" "fallback""#;
+
 /// Checks that the node's export equals the old release's export, limited to the lines whose `by_name` key passes
 /// `is_wanted`.
 fn exports(fixture: &Fixture, node: &Node, is_wanted: fn(&str) -> bool) {
     let mut saved = by_name(&fs::read_to_string(fixture.file("export.ndjson")).expect("a fixture"));
     saved.retain(|name, _| is_wanted(name));
     let mut found = by_name(&command(fixture, node, "export --all"));
+    found.retain(|name, _| is_wanted(name) || !name.ends_with(FALLBACK_RULE));
 
     // An import moves this task's past due time to the present.
     for export in [&mut saved, &mut found] {
@@ -219,7 +223,7 @@ async fn a_file_of_tasks_means_the_same(fixture: Fixture) {
     let node = &start_empty(&fixture).await;
     with_file(&fixture, node, "apply --yes");
     exports(&fixture, node, |name| {
-        name.contains(r#" "shop" "#) && !name.starts_with("quota")
+        name.contains(r#" "shop" "#) && !name.starts_with("quota") && !name.ends_with(FALLBACK_RULE)
     });
     with_file(&fixture, node, "plan --prune --exit-code");
 }

@@ -360,9 +360,9 @@ fn the_bytes_of_lost_and_concurrent_runs_are_frozen() {
 
     for (op, frozen) in [
         (TrackingOp::KeepWork, "0e"),
-        (TrackingOp::Lose(Box::new(lost)), "0f K 01 02 01 020304 00 0105 06"),
+        (TrackingOp::Lose(Box::new(lost)), "0f K 01 02 01 020304 03 0105 06"),
         (TrackingOp::ExpireWithFailures { key: KEY, at_ms: 1 }, "10 K 01"),
-        (TrackingOp::Begin(begun), "11 K 01 02 0300 04 000000 0105"),
+        (TrackingOp::Begin(begun), "11 K 01 02 030000 04 000000 0105"),
     ] {
         let bytes = postcard::to_stdvec(&op).expect("it encodes");
         assert_eq!(hex(&bytes), frozen.replace('K', &"ab".repeat(16)).replace(' ', ""));

@@ -67,7 +67,7 @@ async fn above_its_limit_a_group_refuses_with_1009_and_retry_after() {
     let node = Node::start(config, world).await.expect("starts");
     node.all_led().await;
     // The entry that begins the current rules would take one of the proposer's places.
-    for group in node.groups.iter() {
+    for group in node.groups.with_tasks().collect::<Vec<_>>() {
         wait_until("the rules have begun", || {
             is_upgraded(group.store().as_ref()) == Ok(true)
         })

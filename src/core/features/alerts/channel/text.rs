@@ -38,15 +38,14 @@ pub struct Rendered {
 /// The maximum size in bytes of a message's text for this kind of channel.
 pub fn text_bytes_max(kind: ChannelKind) -> usize {
     match kind {
-        // Slack asks for at most 4,000 characters.
-        ChannelKind::Slack => 4_000,
+        // Slack asks for at most 4,000 characters. Teams takes about 28 KB, of which the card's structure needs the
+        // larger part.
+        ChannelKind::Slack | ChannelKind::Teams => 4_000,
         ChannelKind::Wecom => 2_048,
         // DingTalk and Feishu limit the request to 20,000 bytes, and JSON escaping may double the text's size.
         ChannelKind::Dingtalk | ChannelKind::Feishu => 9_000,
         // Discord takes 2,000 characters, which include the fences of a code block.
         ChannelKind::Discord => 1_980,
-        // Teams takes about 28 KB, of which the card's structure needs the larger part.
-        ChannelKind::Teams => 4_000,
         ChannelKind::Webhook | ChannelKind::Email | ChannelKind::Pagerduty => 32 << 10,
     }
 }

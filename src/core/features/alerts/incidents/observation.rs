@@ -45,6 +45,7 @@ pub(super) const URGENT_CAUSES: [&str; 2] = [AFFECTS_DEADLINE, AFFECTS_PERIOD];
 
 /// The findings and events that a review has collected for one subject.
 #[derive(Clone, Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub(super) struct Observation {
     pub(super) label: String,
     /// Whether `label` is from the task's definition, and so replaces the stored one.
@@ -190,6 +191,7 @@ impl Observation {
 
 /// The findings and events of one review, grouped by subject.
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct Observations {
     by_subject: BTreeMap<Subject, Observation>,
     /// Stands for the subjects about which nothing was observed.
