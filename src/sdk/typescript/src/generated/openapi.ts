@@ -393,7 +393,7 @@ export interface paths {
         get: operations["getChannel"];
         /**
          * Create or replace a channel
-         * @description `***` keeps a stored secret, but only for the same `kind`, scheme, host and port. Nothing is sent until the channel is tested or a rule names it.
+         * @description `***` keeps a stored secret, but only for the same `kind`, scheme, host and port. A namespace's first channel gets the alert rule `fallback`, so that it hears of failed and overdue work.
          */
         put: operations["putChannel"];
         post?: never;
@@ -819,7 +819,7 @@ export interface paths {
         };
         /**
          * Export flows, quotas, calendars, channels and alert rules
-         * @description Returns one JSON object per line, including the secrets of channels. `xcron export --all` writes them before the tasks.
+         * @description Returns one JSON object per line, including the secrets of channels. `xcron export` writes them before the tasks.
          */
         get: operations["exportLimits"];
         put?: never;
@@ -861,7 +861,7 @@ export interface paths {
         put?: never;
         /**
          * Retry failed runs
-         * @description Sends failed runs again with their original `webhook-id`. A run that is named by its id and waits for its next attempt gets that attempt now. Each run succeeds or is refused on its own.
+         * @description Sends failed runs again with their original `webhook-id`. A run that is named by its id and waits for its next attempt gets that attempt now. A filter selects no run that is listed with an `omission`. Each run succeeds or is refused on its own.
          */
         post: operations["redrive"];
         delete?: never;
@@ -986,7 +986,7 @@ export interface paths {
         put?: never;
         /**
          * Pause a flow
-         * @description No new callbacks start. Nothing is skipped: due runs wait until the flow is resumed.
+         * @description No new callbacks start; for a target, also those of named flows. Due runs wait until the flow is resumed, or until `until`. Another pause replaces the end.
          */
         post: operations["pauseFlow"];
         delete?: never;
@@ -1339,7 +1339,7 @@ export interface paths {
         get: operations["getTask"];
         /**
          * Create or replace a task
-         * @description After the response, no attempt starts with the old definition. A request that changes nothing succeeds and keeps the revision. An edited `GET` response with an unchanged schedule keeps the task's due time, and does not run a finished task again. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer. An omitted field that a client may not know, such as `period`, may keep its stored value, which `notes` then says. To remove such a field, set it to `null`, or send the header `xcron-known-fields: *`.
+         * @description After the response, no attempt starts with the old definition. A request that changes nothing succeeds and keeps the revision. An edited `GET` response with an unchanged schedule keeps the task's due time, and does not run a finished task again. It is refused if its `revision` is outdated, or if it would send a one-shot again without `restart`. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer. An omitted field that a client may not know, such as `period`, may keep its stored value, which `notes` then says. To remove such a field, set it to `null`, or send the header `xcron-known-fields: *`.
          */
         put: operations["putTask"];
         post?: never;
@@ -1352,7 +1352,7 @@ export interface paths {
         head?: never;
         /**
          * Update a task
-         * @description The body is a JSON merge patch (RFC 7396): omitted fields are kept, and `null` resets a field to its default. `schedule` is replaced as a whole, but `every` alone keeps `fixed_delay`.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are kept, and `null` resets a field to its default. Another kind of schedule replaces the stored kind. A one-shot that was or may have been sent gets a new run only with `restart`.
          */
         patch: operations["patchTask"];
         trace?: never;
@@ -1368,7 +1368,7 @@ export interface paths {
         put?: never;
         /**
          * Backfill past runs
-         * @description Queues one more run for each scheduled time in the range. If the range has more than one request can queue, continue from `next_from`. A task with `period` runs only the failed and missed periods that begin in the range.
+         * @description Runs the scheduled times in the range that are known to be undone. An open failure keeps its `webhook-id`. If the range has more than one request can queue, continue from `next_from`. A task with `period` runs only the failed and missed periods that begin in the range.
          */
         post: operations["backfill"];
         delete?: never;
@@ -1451,6 +1451,26 @@ export interface paths {
         get: operations["listFires"];
         put?: never;
         post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tasks/{id}/import": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Import a task
+         * @description The body is the task's line from `GET /v1/export`. The task continues with its pause, its unfinished runs and its open failures, which keep their `webhook-id`. The request is safe to repeat.
+         */
+        post: operations["importTask"];
         delete?: never;
         options?: never;
         head?: never;
@@ -2109,6 +2129,8 @@ export interface components {
             events: components["schemas"]["NotifiedEvent"][];
             /** @description The message's id, which is also sent as the `webhook-id` header. */
             id: string;
+            /** @description With `when.incidents`: all open incidents, and those that have ended since the last message. Omitted if there are none, and in the list of a rule's messages. */
+            incidents?: components["schemas"]["NotifiedIncident"][];
             /** @description The namespace of the rule and its tasks. */
             namespace: string;
             /** @description The message as plain text, altered so that chat services do not act on mentions or markup in it. */
@@ -2124,9 +2146,11 @@ export interface components {
             cluster?: boolean | null;
             /** @description Alert when a run fails. */
             failed?: components["schemas"]["WhenFailed"] | null;
+            /** @description Leave out the tasks that another rule ignores, or whose failures it sends to the same channels. A namespace's first channel gets such a rule, named `fallback`. */
+            fallback?: boolean;
             /** @description Report nothing, and keep the matching tasks out of the rule that covers the cluster. Needs a token for all namespaces, and no channel or other condition. */
             ignore?: boolean;
-            /** @description Send a few messages for each incident, including the health report's findings, instead of a digest of all events. Default: `true` for chats and mail, and `false` for webhooks. */
+            /** @description Send a few messages for each incident, including the health report's findings, instead of a digest of all events. Default: `true` for chats and mail, and `false` for webhooks. `pagerduty` always gets incidents. */
             incidents?: boolean | null;
             /**
              * @description Alert when a run starts more than this long after its due time, from `1s` to `365d`.
@@ -2271,8 +2295,10 @@ export interface components {
             /** @description The number of entries since the node started that are no longer listed. */
             omitted: number;
         };
-        /** @description Repeats the scheduled runs of a past time range. For a task with `period`, runs the failed and missed periods that begin in the range. */
+        /** @description Runs the undone due times of a past time range. For a task with `period`, runs the failed and missed periods that begin in the range. */
         BackfillRequest: {
+            /** @description Give every due time a new run and `webhook-id`, even if it is done. Not with `period`. Defaults to `false`. */
+            again?: boolean;
             /** @description The start of the range, inclusive. A date stands for its beginning in the task's time zone. */
             from: string;
             /** @description The end of the range, exclusive. */
@@ -2280,10 +2306,14 @@ export interface components {
         };
         /** @description The runs that a backfill queued. */
         BackfillResponse: {
+            /** @description The number of due times that were left out because they are done, under way, resolved or skipped on request. Omitted if it is 0. */
+            done?: number;
             /** @description The number of runs queued. */
             fires: number;
             /** @description The task's id. */
             id: string;
+            /** @description The due times that were left out because their work may be done. Omitted if there are none. */
+            in_doubt?: string[];
             /**
              * Format: date-time
              * @description The `from` of the next request; null if the whole range was queued.
@@ -2545,6 +2575,18 @@ export interface components {
             /** @description How to handle a run on a holiday or weekend: `skip` (default), or move it to the `next` or `previous` business day. */
             on_holiday?: components["schemas"]["OnHoliday"] | null;
         };
+        /** @description A merge patch of `schedule.calendar`. `on_holiday` and `business_day` replace each other. */
+        CalendarRulePatch: {
+            /**
+             * Format: int32
+             * @description Run on this business day of each month: 1 is the first, and -1 the last. Both day fields of `cron` must be `*`.
+             */
+            business_day?: number | null;
+            /** @description A calendar of the task's namespace. */
+            name?: string | null;
+            /** @description How to handle a run on a holiday or weekend: `skip` (default), or move it to the `next` or `previous` business day. */
+            on_holiday?: components["schemas"]["OnHoliday"] | null;
+        };
         /** @description The HTTP request that each run sends. */
         Callback: {
             /** @description Sends runs that are due together in one request, as a JSON array. Needs a JSON `body`, and cannot be combined with `at_most_once`, `completion`, `period`, `success_if` or `template`. */
@@ -2672,7 +2714,7 @@ export interface components {
             owner?: string;
             /** @description For `email`: the password of `username`. */
             password?: string | null;
-            /** @description For `dingtalk` and `feishu`: the robot's signing secret. Default: unsigned. */
+            /** @description For `dingtalk` and `feishu`: the robot's signing secret. Default: unsigned. Required for `pagerduty`: the integration key. */
             secret?: string | null;
             /** @description For `webhook`: the name of the secret that signs each request, as for a callback. Default: unsigned. */
             sign_with?: string | null;
@@ -2682,7 +2724,7 @@ export interface components {
             target: string;
             /** @description Required for `email`: up to 20 recipients' addresses. */
             to?: string[];
-            /** @description The webhook URL that the service gave you. For `email`, the server: `smtp://host:587` with STARTTLS, or `smtps://host:465` with implicit TLS. */
+            /** @description The webhook URL that the service gave you. For `email`, the server: `smtp://host:587` with STARTTLS, or `smtps://host:465` with implicit TLS. For `pagerduty`: `https://events.pagerduty.com/v2/enqueue`, or that of your region. */
             url: string;
             /** @description The names of the alert rules that send to this channel. */
             used_by: string[];
@@ -2699,7 +2741,7 @@ export interface components {
             kind: components["schemas"]["ChannelKind"];
             /** @description For `email`: the password of `username`. */
             password?: string | null;
-            /** @description For `dingtalk` and `feishu`: the robot's signing secret. Default: unsigned. */
+            /** @description For `dingtalk` and `feishu`: the robot's signing secret. Default: unsigned. Required for `pagerduty`: the integration key. */
             secret?: string | null;
             /** @description For `webhook`: the name of the secret that signs each request, as for a callback. Default: unsigned. */
             sign_with?: string | null;
@@ -2707,7 +2749,7 @@ export interface components {
             starttls?: boolean | null;
             /** @description Required for `email`: up to 20 recipients' addresses. */
             to?: string[];
-            /** @description The webhook URL that the service gave you. For `email`, the server: `smtp://host:587` with STARTTLS, or `smtps://host:465` with implicit TLS. */
+            /** @description The webhook URL that the service gave you. For `email`, the server: `smtp://host:587` with STARTTLS, or `smtps://host:465` with implicit TLS. For `pagerduty`: `https://events.pagerduty.com/v2/enqueue`, or that of your region. */
             url: string;
             /** @description For `email`: the user to log in as. Default: no login. */
             username?: string | null;
@@ -2726,7 +2768,7 @@ export interface components {
          * @description The service that a channel sends to.
          * @enum {string}
          */
-        ChannelKind: "slack" | "dingtalk" | "feishu" | "wecom" | "webhook" | "email";
+        ChannelKind: "slack" | "dingtalk" | "feishu" | "wecom" | "webhook" | "email" | "pagerduty" | "teams" | "discord";
         /** @description The channels of a namespace. */
         ChannelList: {
             /** @description Sorted by name. */
@@ -2993,7 +3035,7 @@ export interface components {
             retention?: string | null;
             /** @description How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three days, with at most 25 attempts that reach the handler. */
             retry?: components["schemas"]["RetryPreset"] | components["schemas"]["Retry"] | null;
-            /** @description When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`. */
+            /** @description When the task runs. */
             schedule: components["schemas"]["Schedule"];
         };
         /** @description A JSON merge patch (RFC 7396) of a definition. An absent field keeps its value, and `null` resets it to its default. */
@@ -3038,8 +3080,8 @@ export interface components {
             retention?: string | null;
             /** @description How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three days, with at most 25 attempts that reach the handler. */
             retry?: components["schemas"]["RetryPreset"] | components["schemas"]["RetryPatch"] | null;
-            /** @description When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`. */
-            schedule?: components["schemas"]["Schedule"] | null;
+            /** @description When the task runs. */
+            schedule?: components["schemas"]["SchedulePatch"] | null;
         };
         /** @description An item of a batch that deletes a task. */
         DeleteTask: {
@@ -3140,6 +3182,21 @@ export interface components {
             /** @description If the task's next run was rescheduled: the new time, and the due time that it replaces. */
             touched?: string[] | null;
         };
+        /** @description A task's line in an export. Send it as it is. */
+        ExportedTask: {
+            /** @description The exact text of a JSON body with control characters. */
+            body?: string | null;
+            /** @description The schedule as it was written, and its progress. */
+            original?: unknown;
+            /** @description The unfinished runs and open failures. */
+            runs?: string | null;
+            /** @description The task's place in its schedule, and its pause. */
+            state: unknown;
+            /** @description The definition. */
+            task: components["schemas"]["NewTask"];
+            /** @description The version of the format. */
+            v: number;
+        };
         /** @description A failed run. */
         FailedFire: {
             /**
@@ -3166,6 +3223,8 @@ export interface components {
             in_doubt?: boolean;
             /** @description The task's namespace. */
             namespace: string;
+            /** @description Why a retry by filter leaves the run alone. Absent if it retries the run. */
+            omission?: components["schemas"]["OmissionCause"] | null;
             /** @description Whether the run is an open failure: its work is not done, and nobody has resolved it. Absent if false. */
             open?: boolean;
             /** @description The label of the run's period, if the task has `period`. */
@@ -3469,6 +3528,11 @@ export interface components {
             at: string;
             /** @description The reason. Empty if none was given. */
             note: string;
+            /**
+             * Format: date-time
+             * @description When the flow resumes by itself. Omitted if the pause has no end.
+             */
+            until?: string | null;
         };
         /** @description The number of runs in each minute of the next 24 hours. */
         Forecast: {
@@ -3529,8 +3593,15 @@ export interface components {
         HealthFinding: {
             /** @description The names of the alert rules that match the affected tasks. */
             alert_rules?: string[];
+            /** @description Whether more work may be affected than the report counts, because a scan of a large backlog lags. */
+            at_least?: boolean;
             /** @description Whether an affected task is delivered at most once, so that a retry needs care. */
             at_most_once?: boolean;
+            /**
+             * Format: date-time
+             * @description When a recurring task became overdue, or began to fail after its last success.
+             */
+            began_at?: string | null;
             /** @description Why the oldest affected run is unfinished, such as `retrying`, `paused` or `parent`. For a slow node, `disk` or `cpu`. */
             cause?: string | null;
             /** @description The command that fixes the problem, or that shows the details you need to decide on a fix. */
@@ -3571,7 +3642,7 @@ export interface components {
         };
         /** @description Unfinished work and other problems, as far as the token may see them. */
         HealthReport: {
-            /** @description The findings, most severe first. Recurring tasks come before one-shots. */
+            /** @description The findings, most severe first. Recurring tasks come before one-shots, and the newest troubles first. */
             findings: components["schemas"]["HealthFinding"][];
             /** @description The only namespace that the report covers. Omitted if it covers the whole cluster. */
             namespace?: string | null;
@@ -3854,7 +3925,7 @@ export interface components {
             retention?: string | null;
             /** @description How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three days, with at most 25 attempts that reach the handler. */
             retry?: components["schemas"]["RetryPreset"] | components["schemas"]["Retry"] | null;
-            /** @description When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`. */
+            /** @description When the task runs. */
             schedule: components["schemas"]["Schedule"];
         };
         /** @description A request to create a token. */
@@ -4014,6 +4085,15 @@ export interface components {
             /** @description How the run was started. */
             trigger: components["schemas"]["Trigger"] | null;
         };
+        /** @description An incident, as a pager needs it. */
+        NotifiedIncident: {
+            /** @description Identifies the incident until it is resolved. A later incident may have the same key. */
+            key: string;
+            /** @description `open`, `resolved`, or `happened` for an event such as a lost run, after which no `resolved` follows. */
+            state: string;
+            /** @description What is or was wrong, in one line. */
+            summary: string;
+        };
         /**
          * @description A verdict that `on_result` can be notified of. A cancelled run has no notification.
          * @enum {string}
@@ -4023,7 +4103,7 @@ export interface components {
          * @description Why a retry has left an unfinished run as it is.
          * @enum {string}
          */
-        OmissionCause: "in_doubt" | "paused" | "parent" | "too_old" | "before_since";
+        OmissionCause: "in_doubt" | "paused" | "parent" | "too_old" | "before_since" | "grace";
         /** @description An unfinished run that a retry has left as it is. */
         OmittedRun: {
             /** @description Why the run was not retried. */
@@ -4257,6 +4337,11 @@ export interface components {
         PauseFlow: {
             /** @description The reason for the pause. */
             note?: string | null;
+            /**
+             * Format: date-time
+             * @description When the flow resumes by itself, at most 31 days from now. The deadlines of its work then count from that time. By default the flow stays paused until it is resumed, and its work becomes overdue meanwhile.
+             */
+            until?: string | null;
         };
         /** @description Pauses a task. */
         PauseRequest: {
@@ -4373,7 +4458,7 @@ export interface components {
         PeriodUnit: "day" | "business_day" | "week" | "month";
         /** @description Why a period cannot run yet. */
         PeriodWait: {
-            /** @description The kind of wait: `parent` (a task in `needs`), `earlier_period`, `job_in_doubt`, `pause`, `due_time` (the next one), `end` (of the period), `turn` (periods run one at a time), or `definition` (the task is deleted or has no `period`). */
+            /** @description The kind of wait: `parent` (a task in `needs`), `earlier_period`, `job_in_doubt`, `pause`, `calendar` (it has ended), `due_time` (the next one), `end` (of the period), `turn` (periods run one at a time), or `definition` (the task is deleted or has no `period`). */
             cause: string;
             /** @description The label of the blocking period. Omitted for a parent task that is deleted, is unreachable or has no `period`. */
             period?: string | null;
@@ -4840,7 +4925,7 @@ export interface components {
             all?: boolean;
             /** @description Only list the runs. Defaults to `false`. */
             dry_run?: boolean;
-            /** @description Also retry the runs that are in doubt, whose work may be done. Defaults to `false`. */
+            /** @description Also retry the runs whose work may be done: those in doubt, and at-most-once runs that were sent. Defaults to `false`. */
             in_doubt?: boolean;
             /**
              * @description Only runs of tasks that have this label.
@@ -5112,7 +5197,7 @@ export interface components {
             every?: string | null;
             /** @description Times at which the task does not run, up to 32 entries. Recurring schedules only. */
             exclude?: components["schemas"]["Exclusion"][] | null;
-            /** @description Count `every` from the end of the previous run, instead of its due time. A patch that sets `every` without this field keeps the task's value, so send `false` to return to a fixed rate. */
+            /** @description Count `every` from the end of the previous run, instead of its due time. */
             fixed_delay?: boolean | null;
             /**
              * @description Delay each run by up to this long, at most `1d` and less than the time between two runs. The task's id decides the delay.
@@ -5153,6 +5238,65 @@ export interface components {
              */
             every?: string | null;
             /** @description The IANA time zone of this entry. Default: that of the schedule, or `UTC`. */
+            timezone?: string | null;
+        };
+        /** @description A merge patch of `schedule`. Another kind of schedule replaces the stored kind. A new `timezone` also applies to the entries of `any` and `exclude` that were in the old one. */
+        SchedulePatch: {
+            /**
+             * @description Run once, this long after the task is accepted.
+             * @example 90s
+             * @example 1h30m
+             */
+            after?: string | null;
+            /**
+             * Format: date-time
+             * @description A time that the runs of `every` are aligned to. Default: `start_at`, or else when the task was created. It is refused if the task would run before it.
+             */
+            anchor?: string | null;
+            /** @description Run whenever one of these schedules is due, up to 8. Their times and intervals must be whole seconds. */
+            any?: components["schemas"]["ScheduleEntry"][] | null;
+            /**
+             * Format: date-time
+             * @description Run once, at this time.
+             */
+            at?: string | null;
+            /** @description Run on business days only. Needs `cron`, or `any` with cron expressions. */
+            calendar?: components["schemas"]["CalendarRulePatch"] | null;
+            /** @description A cron expression, such as `30 1 * * MON-FRI`. */
+            cron?: string | null;
+            /** @description How the cron expressions of this schedule are read: `linux` (default), `quartz`, `spring` or `aws`. */
+            dialect?: components["schemas"]["Dialect"] | null;
+            /**
+             * Format: date-time
+             * @description No runs at or after this time. Recurring schedules only.
+             */
+            end_at?: string | null;
+            /**
+             * @description The interval between runs, at least `1s`.
+             * @example 90s
+             * @example 1h30m
+             */
+            every?: string | null;
+            /** @description Times at which the task does not run, up to 32 entries. Recurring schedules only. */
+            exclude?: components["schemas"]["Exclusion"][] | null;
+            /** @description Count `every` from the end of the previous run, instead of its due time. */
+            fixed_delay?: boolean | null;
+            /**
+             * @description Delay each run by up to this long, at most `1d` and less than the time between two runs. The task's id decides the delay.
+             * @example 90s
+             * @example 1h30m
+             */
+            jitter?: string | null;
+            /** @description Run only when a client asks for it. */
+            manual?: boolean | null;
+            /** @description Finish after this many runs. A run counts only if it made an attempt. Recurring schedules only. */
+            max_runs?: number | null;
+            /**
+             * Format: date-time
+             * @description No runs before this time. Recurring schedules only.
+             */
+            start_at?: string | null;
+            /** @description The IANA time zone of `cron`, of times without an offset, and of placeholders, such as `Europe/Berlin`. Default: `UTC`, and every time needs an offset. */
             timezone?: string | null;
         };
         /** @description An upcoming run. */
@@ -5366,7 +5510,7 @@ export interface components {
             revision: number;
             /** @description Long jobs that are running. Absent if there are none. */
             running?: components["schemas"]["RunningJob"][];
-            /** @description When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`. */
+            /** @description When the task runs. */
             schedule: components["schemas"]["Schedule"];
             /** @description With the parameter `describe`: the schedule in plain language, sentence by sentence. The wording may change. */
             schedule_text?: string[];
@@ -8051,7 +8195,13 @@ export interface operations {
     };
     drain: {
         parameters: {
-            query?: never;
+            query?: {
+                /**
+                 * @description Drain the node although too few nodes are left for its replicas. Defaults to `false`.
+                 * @example false
+                 */
+                allow_fewer_replicas?: boolean;
+            };
             header?: never;
             path: {
                 /**
@@ -8922,7 +9072,7 @@ export interface operations {
                  */
                 namespace?: string;
                 /**
-                 * @description Let a filter also select the runs that are `in_doubt`, whose work may be done. Defaults to `false`.
+                 * @description Let a filter also select the runs whose work may be done: those `in_doubt`, and at-most-once runs that were sent. Defaults to `false`.
                  * @example true
                  */
                 in_doubt?: boolean;
@@ -9326,7 +9476,7 @@ export interface operations {
                  */
                 namespace?: string;
                 /**
-                 * @description Allow a flow name that exceeds the length limit, so that such a flow can be imported from an export. Requires a token for all namespaces.
+                 * @description Allow a flow name that looks like a host although no task has it yet, as an import needs. With a token for all namespaces, also allow a name that exceeds the length limit.
                  * @example false
                  */
                 imported?: boolean;
@@ -9525,7 +9675,7 @@ export interface operations {
                  */
                 namespace?: string;
                 /**
-                 * @description Allow a flow name that exceeds the length limit, so that such a flow can be imported from an export. Requires a token for all namespaces.
+                 * @description Allow a flow name that looks like a host although no task has it yet, as an import needs. With a token for all namespaces, also allow a name that exceeds the length limit.
                  * @example false
                  */
                 imported?: boolean;
@@ -9580,6 +9730,15 @@ export interface operations {
             };
             /** @description `too_large`: Request too large */
             413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `past`: Time is in the past */
+            422: {
                 headers: {
                     [name: string]: unknown;
                 };
@@ -11111,7 +11270,7 @@ export interface operations {
                  */
                 revive?: boolean;
                 /**
-                 * @description Count `schedule.after` from now, even if the task is unchanged, running or finished. Defaults to `false`.
+                 * @description Count `schedule.after` from now, even if the task is unchanged, running or finished. A task that is written back may also have `schedule.at`. Defaults to `false`.
                  * @example true
                  */
                 restart?: boolean;
@@ -11200,7 +11359,7 @@ export interface operations {
                     "application/problem+json": components["schemas"]["Problem"];
                 };
             };
-            /** @description `deleted`: Task was deleted; `finished`: Task is finished; `period_conflict`: Conflict with the ledger */
+            /** @description `deleted`: Task was deleted; `finished`: Task is finished; `already_sent`: Callback may have been sent; `period_conflict`: Conflict with the ledger */
             409: {
                 headers: {
                     [name: string]: unknown;
@@ -11424,6 +11583,11 @@ export interface operations {
                 /** @description Keep or cancel all unfinished runs. By default, a new schedule cancels only those whose due times it does not include, and never a running job. Has no effect on a one-shot. */
                 open_runs?: components["schemas"]["OpenRuns"];
                 /**
+                 * @description Allow a new run of a one-shot that was or may have been sent, and count `schedule.after` from now. Defaults to `false`.
+                 * @example false
+                 */
+                restart?: boolean;
+                /**
                  * @description The namespace. Defaults to the token's namespace, or `default`.
                  * @example default
                  */
@@ -11489,7 +11653,7 @@ export interface operations {
                     "application/problem+json": components["schemas"]["Problem"];
                 };
             };
-            /** @description `finished`: Task is finished; `period_conflict`: Conflict with the ledger */
+            /** @description `finished`: Task is finished; `already_sent`: Callback may have been sent; `period_conflict`: Conflict with the ledger */
             409: {
                 headers: {
                     [name: string]: unknown;
@@ -12022,6 +12186,131 @@ export interface operations {
             /** @description `unknown`: Outcome unknown */
             504: {
                 headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    importTask: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+                /**
+                 * @description Send the overdue runs that the old cluster may have sent since the export. Defaults to `false`.
+                 * @example true
+                 */
+                run_overdue?: boolean;
+            };
+            header?: {
+                /** @description With `true`, the task comes from an export, and is stored even if the node blocks its IP address. Except in a batch, or with a token that is restricted to one namespace, its `content_type` and headers may also exceed the limits for new tasks. */
+                "Xcron-Import"?: string;
+            };
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["ExportedTask"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["TaskRevision"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            404: components["responses"]["Problem404"];
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `id_taken`: Id already in use; `period_conflict`: Conflict with the ledger */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `bad_needs`: Invalid parent; `past`: Time is in the past; `bad_schedule`: Invalid schedule; `bad_url`: Invalid callback URL; `no_public_url`: No address for reports; `unknown_calendar`: Unknown calendar; `bad_template`: Invalid placeholder; `other_namespace`: Namespace mismatch */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_many_requests`: Too many requests; `quota_exceeded`: Quota exceeded */
+            429: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `disk_reserve`: Disk nearly full */
+            507: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
                     [name: string]: unknown;
                 };
                 content: {

@@ -4,7 +4,11 @@ from datetime import datetime, timedelta
 from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
 
 from .schedules import (
+    Dialect,
+    Exclusion,
+    OnHoliday,
     Schedule,
+    ScheduleEntry,
 )
 
 
@@ -202,6 +206,19 @@ PeriodUnit: TypeAlias = Literal["day", "business_day", "week", "month"]
 """The length of a period."""
 
 
+class CalendarRulePatch(TypedDict):
+    """A merge patch of `schedule.calendar`. `on_holiday` and `business_day` replace each other."""
+
+    business_day: NotRequired[int | None]
+    """Run on this business day of each month: 1 is the first, and -1 the last. Both day fields of `cron` must be
+    `*`."""
+    name: NotRequired[str | None]
+    """A calendar of the task's namespace."""
+    on_holiday: NotRequired[OnHoliday | None]
+    """How to handle a run on a holiday or weekend: `skip` (default), or move it to the `next` or `previous` business
+    day."""
+
+
 class Misfire(TypedDict):
     """How to handle runs that could not start on time."""
 
@@ -276,6 +293,47 @@ class PeriodPolicyPatch(TypedDict):
     0, a run processes the latest period that has begun."""
     unit: NotRequired[PeriodUnit]
     """`day`, `business_day`, `week` or `month`, in the schedule's time zone. It cannot be changed."""
+
+
+class SchedulePatch(TypedDict):
+    """A merge patch of `schedule`. Another kind of schedule replaces the stored kind. A new `timezone` also applies
+    to the entries of `any` and `exclude` that were in the old one."""
+
+    after: NotRequired[str | timedelta | None]
+    """Run once, this long after the task is accepted."""
+    anchor: NotRequired[str | datetime | None]
+    """A time that the runs of `every` are aligned to. Default: `start_at`, or else when the task was created. It is
+    refused if the task would run before it."""
+    any: NotRequired[Sequence[ScheduleEntry] | None]
+    """Run whenever one of these schedules is due, up to 8. Their times and intervals must be whole seconds."""
+    at: NotRequired[str | datetime | None]
+    """Run once, at this time."""
+    calendar: NotRequired[CalendarRulePatch | None]
+    """Run on business days only. Needs `cron`, or `any` with cron expressions."""
+    cron: NotRequired[str | None]
+    """A cron expression, such as `30 1 * * MON-FRI`."""
+    dialect: NotRequired[Dialect | None]
+    """How the cron expressions of this schedule are read: `linux` (default), `quartz`, `spring` or `aws`."""
+    end_at: NotRequired[str | datetime | None]
+    """No runs at or after this time. Recurring schedules only."""
+    every: NotRequired[str | timedelta | None]
+    """The interval between runs, at least `1s`."""
+    exclude: NotRequired[Sequence[Exclusion] | None]
+    """Times at which the task does not run, up to 32 entries. Recurring schedules only."""
+    fixed_delay: NotRequired[bool | None]
+    """Count `every` from the end of the previous run, instead of its due time."""
+    jitter: NotRequired[str | timedelta | None]
+    """Delay each run by up to this long, at most `1d` and less than the time between two runs. The task's id decides
+    the delay."""
+    manual: NotRequired[bool | None]
+    """Run only when a client asks for it."""
+    max_runs: NotRequired[int | None]
+    """Finish after this many runs. A run counts only if it made an attempt. Recurring schedules only."""
+    start_at: NotRequired[str | datetime | None]
+    """No runs before this time. Recurring schedules only."""
+    timezone: NotRequired[str | None]
+    """The IANA time zone of `cron`, of times without an offset, and of placeholders, such as `Europe/Berlin`.
+    Default: `UTC`, and every time needs an offset."""
 
 
 class Callback(TypedDict):
@@ -417,7 +475,7 @@ class Definition(TypedDict):
     (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three
     days, with at most 25 attempts that reach the handler."""
     schedule: Schedule
-    """When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`."""
+    """When the task runs."""
 
 
 class NewTask(TypedDict):
@@ -472,7 +530,7 @@ class NewTask(TypedDict):
     (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three
     days, with at most 25 attempts that reach the handler."""
     schedule: Schedule
-    """When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`."""
+    """When the task runs."""
 
 
 class DefinitionPatch(TypedDict):
@@ -517,8 +575,8 @@ class DefinitionPatch(TypedDict):
     """How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick`
     (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three
     days, with at most 25 attempts that reach the handler."""
-    schedule: NotRequired[Schedule | None]
-    """When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`."""
+    schedule: NotRequired[SchedulePatch | None]
+    """When the task runs."""
 
 
 BatchItem: TypeAlias = NewTask | DeleteTask

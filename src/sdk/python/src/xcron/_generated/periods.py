@@ -11,9 +11,9 @@ class PeriodWait(TypedDict):
     """Why a period cannot run yet."""
 
     cause: str
-    """The kind of wait: `parent` (a task in `needs`), `earlier_period`, `job_in_doubt`, `pause`, `due_time` (the
-    next one), `end` (of the period), `turn` (periods run one at a time), or `definition` (the task is deleted or
-    has no `period`)."""
+    """The kind of wait: `parent` (a task in `needs`), `earlier_period`, `job_in_doubt`, `pause`, `calendar` (it has
+    ended), `due_time` (the next one), `end` (of the period), `turn` (periods run one at a time), or `definition`
+    (the task is deleted or has no `period`)."""
     period: NotRequired[str | None]
     """The label of the blocking period. Omitted for a parent task that is deleted, is unreachable or has no
     `period`."""

@@ -1,6 +1,6 @@
 # Generated from xcron's OpenAPI document. To renew it: scripts/renew.sh
 from collections.abc import Mapping, Sequence
-from datetime import date, timedelta
+from datetime import date, datetime, timedelta
 from typing import Literal, NotRequired, TypeAlias, TypedDict
 
 
@@ -44,7 +44,9 @@ class ChannelFailure(TypedDict):
     """When the first of the consecutive failures happened."""
 
 
-ChannelKind: TypeAlias = Literal["slack", "dingtalk", "feishu", "wecom", "webhook", "email"]
+ChannelKind: TypeAlias = Literal[
+    "slack", "dingtalk", "feishu", "wecom", "webhook", "email", "pagerduty", "teams", "discord"
+]
 """The service that a channel sends to."""
 
 
@@ -82,6 +84,8 @@ class FlowPause(TypedDict):
     """When the flow was paused."""
     note: str
     """The reason. Empty if none was given."""
+    until: NotRequired[str | None]
+    """When the flow resumes by itself. Omitted if the pause has no end."""
 
 
 class LearnedLimits(TypedDict):
@@ -110,6 +114,9 @@ class PauseFlow(TypedDict):
 
     note: NotRequired[str | None]
     """The reason for the pause."""
+    until: NotRequired[str | datetime | None]
+    """When the flow resumes by itself, at most 31 days from now. The deadlines of its work then count from that
+    time. By default the flow stays paused until it is resumed, and its work becomes overdue meanwhile."""
 
 
 class Removed(TypedDict):
@@ -139,12 +146,15 @@ class AlertWhen(TypedDict):
     the namespace `default`, has `failed` but no `match`, and was not written with a team's token."""
     failed: NotRequired[WhenFailed | None]
     """Alert when a run fails."""
+    fallback: NotRequired[bool]
+    """Leave out the tasks that another rule ignores, or whose failures it sends to the same channels. A namespace's
+    first channel gets such a rule, named `fallback`."""
     ignore: NotRequired[bool]
     """Report nothing, and keep the matching tasks out of the rule that covers the cluster. Needs a token for all
     namespaces, and no channel or other condition."""
     incidents: NotRequired[bool | None]
     """Send a few messages for each incident, including the health report's findings, instead of a digest of all
-    events. Default: `true` for chats and mail, and `false` for webhooks."""
+    events. Default: `true` for chats and mail, and `false` for webhooks. `pagerduty` always gets incidents."""
     late: NotRequired[str | timedelta | None]
     """Alert when a run starts more than this long after its due time, from `1s` to `365d`."""
     lost: NotRequired[bool]

@@ -38,6 +38,8 @@ class AttemptResponse(TypedDict):
 
 ReportedStatus: TypeAlias = Literal["running", "succeeded", "failed"]
 """The state that a long job has reported."""
+OmissionCause: TypeAlias = Literal["in_doubt", "paused", "parent", "too_old", "before_since", "grace"]
+"""Why a retry has left an unfinished run as it is."""
 FailedVerdict: TypeAlias = Literal["failed"]
 """The only verdict that can be listed across tasks."""
 RunStatus: TypeAlias = Literal["running", "retrying", "finished"]
@@ -294,6 +296,8 @@ class FailedFire(TypedDict):
     """Whether the run's job may have done some or all of its work. Check that before a retry. Absent if false."""
     namespace: str
     """The task's namespace."""
+    omission: NotRequired[OmissionCause | None]
+    """Why a retry by filter leaves the run alone. Absent if it retries the run."""
     open: NotRequired[bool]
     """Whether the run is an open failure: its work is not done, and nobody has resolved it. Absent if false."""
     period: NotRequired[str | None]

@@ -95,8 +95,7 @@ class Schedule(TypedDict):
     exclude: NotRequired[Sequence[Exclusion] | None]
     """Times at which the task does not run, up to 32 entries. Recurring schedules only."""
     fixed_delay: NotRequired[bool | None]
-    """Count `every` from the end of the previous run, instead of its due time. A patch that sets `every` without
-    this field keeps the task's value, so send `false` to return to a fixed rate."""
+    """Count `every` from the end of the previous run, instead of its due time."""
     jitter: NotRequired[str | timedelta | None]
     """Delay each run by up to this long, at most `1d` and less than the time between two runs. The task's id decides
     the delay."""

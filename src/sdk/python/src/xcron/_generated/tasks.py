@@ -16,18 +16,26 @@ from .definitions import (
 )
 from .schedules import Schedule, ScheduledRun
 
-BackfillRequest = TypedDict("BackfillRequest", {"from": str | datetime | str | date, "to": str | datetime | str | date})
-"""Repeats the scheduled runs of a past time range. For a task with `period`, runs the failed and missed periods
+BackfillRequest = TypedDict(
+    "BackfillRequest",
+    {"again": NotRequired[bool], "from": str | datetime | str | date, "to": str | datetime | str | date},
+)
+"""Runs the undone due times of a past time range. For a task with `period`, runs the failed and missed periods
 that begin in the range."""
 
 
 class BackfillResponse(TypedDict):
     """The runs that a backfill queued."""
 
+    done: NotRequired[int]
+    """The number of due times that were left out because they are done, under way, resolved or skipped on request.
+    Omitted if it is 0."""
     fires: int
     """The number of runs queued."""
     id: str
     """The task's id."""
+    in_doubt: NotRequired[list[str]]
+    """The due times that were left out because their work may be done. Omitted if there are none."""
     next_from: str | None
     """The `from` of the next request; null if the whole range was queued."""
     notes: NotRequired[list[str]]
@@ -546,7 +554,7 @@ class Task(TypedDict):
     running: NotRequired[list[RunningJob]]
     """Long jobs that are running. Absent if there are none."""
     schedule: Schedule
-    """When the task runs. A patch replaces the schedule as a whole, but `every` alone keeps `fixed_delay`."""
+    """When the task runs."""
     schedule_text: NotRequired[list[str]]
     """With the parameter `describe`: the schedule in plain language, sentence by sentence. The wording may change."""
     status: TaskStatus
