@@ -141,6 +141,7 @@ impl<V: View> Decider<'_, V> {
             }
         }
 
+        self.spend_shifted_due_times(definition, &mut state)?;
         if let Some(runs) = &mut state.runs {
             adapt_to_definition(runs, definition);
             for failure in &mut runs.in_doubt {
@@ -148,6 +149,36 @@ impl<V: View> Decider<'_, V> {
             }
         }
         Ok(state)
+    }
+
+    /// Keeps a run from being repeated whose day became a holiday after it had run. This cluster does not know when the
+    /// calendar changed, so it would move that run to the next business day.
+    fn spend_shifted_due_times(
+        &self,
+        definition: &Definition,
+        state: &mut ImportedState,
+    ) -> Result<(), Undecided<V::Error>> {
+        let now_ms = self.at.now_ms;
+        let (Some(next_due_ms), Some(runs)) = (state.next_due_ms, &mut state.runs) else {
+            return Ok(());
+        };
+        if definition.bounds.calendar.is_none() || state.moved_from_ms.is_some() {
+            return Ok(());
+        }
+
+        let first_due = |created_ms| -> Result<Option<u64>, Undecided<V::Error>> {
+            let timetable = self.timetable_with_calendar(definition, created_ms)?;
+            Ok(timetable.and_then(|timetable| timetable.next_after(now_ms)))
+        };
+        // A task that is created now gets no run that is moved from the past.
+        if let Some(due_ms) = first_due(self.created_ms()?)?
+            && due_ms < next_due_ms
+            && first_due(now_ms)? != Some(due_ms)
+            && let Err(position) = runs.spent_due_times.binary_search(&due_ms)
+        {
+            runs.spent_due_times.insert(position, due_ms);
+        }
+        Ok(())
     }
 }
 
