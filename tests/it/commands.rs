@@ -302,7 +302,7 @@ fn crontab(user: &User, place: &Place) {
     assert!(listed.contains(r#""body":{"command":"/bin/backup --all"}"#), "{listed}");
 }
 
-/// A paused task cannot fire at any step of its import, and a second import finishes one that has broken off.
+/// A paused task is imported with its pause or not at all, and a second import changes nothing.
 fn paused_import(user: &User, place: &Place) {
     let path = place.path("paused.ndjson");
     let import = |pause: &str| {
@@ -310,17 +310,14 @@ fn paused_import(user: &User, place: &Place) {
         let line = format!(r#"{{"v":1,"task":{task},"state":{{"life":"pending","paused":{pause}}}}}"#);
         std::fs::write(&path, line).expect("the place can be written");
         let (code, _, error) = user.gives(&["import", path.to_str().expect("temporary paths are UTF-8")]);
-        let shown: serde_json::Value = serde_json::from_str(&user.types("task show held -o json").1).expect(&error);
-        (code, shown)
+        (code, error)
     };
-    // The node refuses this note, after the task has been created.
-    let (code, broken_off) = import(&format!(r#"{{"note":"{}"}}"#, "x".repeat(1_000)));
-    assert!(
-        code == 1 && broken_off["next_due_at"].as_str() > Some("2999"),
-        "{broken_off}"
-    );
+    let (code, error) = import(&format!(r#"{{"note":"{}"}}"#, "x".repeat(1_000)));
+    assert_eq!((code, user.types("task show held").0), (1, 3), "{error}");
+
     for _ in 0..2 {
-        let (code, task) = import(r#"{"note":"audit"}"#);
+        let (code, error) = import(r#"{"note":"audit"}"#);
+        let task: serde_json::Value = serde_json::from_str(&user.types("task show held -o json").1).expect(&error);
         assert!(code == 0 && task["name"].is_null(), "{task}");
         assert!(
             task["paused"]["note"] == "audit" && task["schedule"]["cron"] == "* * * * * *",

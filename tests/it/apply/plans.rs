@@ -83,6 +83,8 @@ async fn stored(setup: &Setup, file: &Value) -> Value {
             items[item[key].as_str().expect("a name")] = item.clone();
         }
     }
+    // This rule belongs to no file. It comes with the first channel, and goes when another rule replaces it.
+    items.as_object_mut().expect("an object").remove("fallback");
     items["c"]["url or secret"] = file["channels"][0]["url"].clone();
     items
 }

@@ -47,8 +47,9 @@ async fn test_call(browser: &mut Client, sink: &Sink) {
 
 /// The URL of a task that has failed is corrected. That does not start its schedule again.
 async fn edit(browser: &mut Client, sink: &Sink) {
+    let once = json!({"max_attempts": 1, "initial_delay": "5s", "factor": 3.0, "max_delay": "10m", "jitter": "20%"});
     let task =
-        |path| json!({"schedule": {"after": "1s"}, "callback": {"url": sink.url(path), "body": {}}, "retry": "none"});
+        |path| json!({"schedule": {"after": "1s"}, "callback": {"url": sink.url(path), "body": {}}, "retry": once});
     call(browser, Method::PUT, "/v1/tasks/order", task("/fail")).await;
     shows(browser, "/failed", "/tasks/order").await;
     shows(browser, "/?namespace=other", "Namespace default needs attention").await;
