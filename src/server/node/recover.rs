@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio::sync::OnceCell;
 
@@ -52,6 +53,20 @@ pub(super) fn open_log(data: &DataDirectory) -> Result<Wal, NodeError> {
     // Every job that waits for the log receives the error.
     OwnThread.start(writer, Box::new(drop)).map_err(NodeError::Thread)?;
     Ok(wal)
+}
+
+/// Closes a log from [`open_log`], and waits until it can be opened again. Its writer's thread holds its lock until it ends.
+pub(super) async fn close_log(wal: Wal, data: &DataDirectory) {
+    const POLL_INTERVAL: Duration = Duration::from_millis(10);
+    const POLLS_MAX: usize = 3_000;
+
+    drop(wal);
+    for _ in 0..POLLS_MAX {
+        if data.open_log().is_ok() {
+            return;
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
 }
 
 /// A locked data directory without a running node.

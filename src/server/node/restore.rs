@@ -10,7 +10,7 @@ use std::sync::Arc;
 use crate::config::Config;
 use crate::node::audit_file;
 use crate::node::error::NodeError;
-use crate::node::recover::open_log;
+use crate::node::recover::{close_log, open_log};
 use xcron_cluster::raft::{StartError, recover};
 use xcron_core::apply::View;
 use xcron_core::auxiliary::{AuxKind, AuxRow};
@@ -227,6 +227,7 @@ impl Restoring {
         self.set_alert_rules(&rules)?;
         self.set_calendars()?;
         self.kv.persist().await?;
+        close_log(wal, &self.data).await;
         self.identity.stage = Stage::Settled;
         self.data.save(&self.identity)?;
         Ok(self.data.mark_restoring(false)?)
