@@ -86,8 +86,15 @@ fn earliest_end_us(run: &Run<'_>, facts: &Facts<'_>, outcome: &Outcome) -> u64 {
 /// When a job that xcron has given up by `ended_us` certainly holds nothing any more.
 pub fn stopped_us(run: &Run<'_>, facts: &Facts<'_>, due_ms: u64, ended_us: u64) -> u64 {
     let reports = facts.reports.iter().filter(|(_, of)| of.due_ms == due_ms);
+    // A report that has got no response has no end.
     let heard_us = reports
-        .map(|(report, _)| report.to_us)
+        .map(|(report, _)| {
+            if report.to_us == u64::MAX {
+                report.from_us
+            } else {
+                report.to_us
+            }
+        })
         .fold(ended_us.max(run.history.healed_us), u64::max);
     heard_us + STOPPING_SILENCE_MS * 1_000 + SETTLE_US + run.clock_error_us()
 }
