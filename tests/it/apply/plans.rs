@@ -63,7 +63,7 @@ fn random_file(random: &mut StdRng, new_calendar: &str) -> Value {
     );
     let rule = choose(
         random,
-        &json!({"name": ["r"], "channels": [["c"]], "when": [null, {"late": "5m"}], "digest": [null, "5m"]}),
+        &json!({"name": ["r"], "channels": [["c"]], "when": [null, {"failed": {"after": 1}, "late": "5m"}], "digest": [null, "5m"]}),
     );
     json!({"calendars": [{"name": new_calendar}], "flows": [flow], "channels": [channel], "alerts": [rule], "tasks": tasks})
 }

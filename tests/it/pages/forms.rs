@@ -48,8 +48,10 @@ async fn test_call(browser: &mut Client, sink: &Sink) {
 /// The URL of a task that has failed is corrected. That does not start its schedule again.
 async fn edit(browser: &mut Client, sink: &Sink) {
     let once = json!({"max_attempts": 1, "initial_delay": "5s", "factor": 3.0, "max_delay": "10m", "jitter": "20%"});
-    let task =
-        |path| json!({"schedule": {"after": "1s"}, "callback": {"url": sink.url(path), "body": {}}, "retry": once});
+    let task = |path| {
+        let callback = json!({"url": sink.url(path), "body": {}});
+        json!({"schedule": {"after": "1s"}, "callback": callback, "retry": once, "delivery": "at_least_once"})
+    };
     call(browser, Method::PUT, "/v1/tasks/order", task("/fail")).await;
     shows(browser, "/failed", "/tasks/order").await;
     shows(browser, "/?namespace=other", "Namespace default needs attention").await;
