@@ -312,6 +312,12 @@ async fn an_import_does_not_repeat_a_run_whose_day_became_a_holiday_and_outranks
         .await;
     new.advance("2h");
     old.import_into(&new);
+    // The check of due times runs at any moment. A change of the calendar computes the next run again at once.
+    new.put(
+        "calendars/c",
+        json!({"weekend": [], "holidays": ["2027-01-01", "2027-12-24"]}),
+    )
+    .await;
     new.advance("32d");
     assert_eq!(old.days("t"), ["0101", "0201"]);
     assert!(old.sink.of("t")[1].generation > old.sink.of("t")[0].generation);

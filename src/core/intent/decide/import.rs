@@ -11,7 +11,7 @@ use crate::op::{Import, Op};
 use crate::stored;
 use crate::task::imported::{ExportedRuns, ImportedState, failure_in_doubt};
 use crate::task::{Definition, Delivery, FireKey, LiveFire, Outcome, Task, TaskState, Trigger};
-use xcron_schedule::Timetable;
+use xcron_schedule::{DayChoice, Timetable};
 use xcron_types::limits::REPLAYS_MAX;
 
 impl<V: View> Decider<'_, V> {
@@ -162,18 +162,23 @@ impl<V: View> Decider<'_, V> {
         let (Some(next_due_ms), Some(runs)) = (state.next_due_ms, &mut state.runs) else {
             return Ok(());
         };
-        if definition.bounds.calendar.is_none() || state.moved_from_ms.is_some() {
+        let calendar = definition.bounds.calendar.as_ref();
+        let moves_runs_later = calendar.is_some_and(|calendar| calendar.choice == DayChoice::Next);
+        if !moves_runs_later || state.moved_from_ms.is_some() {
             return Ok(());
         }
 
-        let first_due = |created_ms| -> Result<Option<u64>, Undecided<V::Error>> {
-            let timetable = self.timetable_with_calendar(definition, created_ms)?;
+        let next_after_now = |definition: &Definition| -> Result<Option<u64>, Undecided<V::Error>> {
+            let timetable = self.timetable_with_calendar(definition, self.created_ms()?)?;
             Ok(timetable.and_then(|timetable| timetable.next_after(now_ms)))
         };
-        // A task that is created now gets no run that is moved from the past.
-        if let Some(due_ms) = first_due(self.created_ms()?)?
-            && due_ms < next_due_ms
-            && first_due(now_ms)? != Some(due_ms)
+        let mut without_calendar = definition.clone();
+        without_calendar.bounds.calendar = None;
+        let next_unmoved_ms = next_after_now(&without_calendar)?.unwrap_or(u64::MAX);
+
+        // A due time before both of these was moved from the past, and the old cluster had left it behind.
+        if let Some(due_ms) = next_after_now(definition)?
+            && due_ms < next_due_ms.min(next_unmoved_ms)
             && let Err(position) = runs.spent_due_times.binary_search(&due_ms)
         {
             runs.spent_due_times.insert(position, due_ms);
