@@ -64,11 +64,12 @@ def test_reconcile_removes_a_marker_that_was_committed(shop: Shop) -> None:
     assert (len(shop.keys()), shop.timers.reconcile(), shop.keys()) == (1, 0, [])
 
 
-def test_an_async_handler_of_a_blocking_database_gets_a_warning(shop: Shop, caplog: pytest.LogCaptureFixture) -> None:
+def test_an_async_handler_of_a_blocking_database_is_refused(shop: Shop) -> None:
     async def release(*_: object) -> None:
         pass
 
-    assert (shop.run(release), "AsyncTimers" in caplog.text) == (True, True)
+    with pytest.raises(TypeError, match="AsyncTimers"):
+        shop.run(release)
 
 
 def test_workers_can_create_the_table_together(shop: Shop, pool: ThreadPoolExecutor) -> None:
