@@ -23,7 +23,7 @@ use xcron_types::v1::PauseRequest;
 /// The longest `runs`. Together with the largest definition, it fits into a log entry.
 const RUNS_CHARS_MAX: usize = 256 << 10;
 
-/// What the command line needs to know about a task's line.
+/// The facts of a task's line that the command line needs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ImportPlan {
     pub id: String,

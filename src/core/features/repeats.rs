@@ -12,7 +12,7 @@ use xcron_types::failures::OmissionCause;
 use xcron_types::id::FireId;
 use xcron_types::limits::HISTORY_PAGE_OUTCOMES;
 
-/// What decides whether a task's failures are retried without being named.
+/// The settings of a task that decide whether a bulk retry includes its failures.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct BulkRetryRules {
     is_at_most_once: bool,
@@ -53,7 +53,7 @@ impl BulkRetryRules {
     }
 }
 
-/// What a backfill does about one due time.
+/// A backfill's action for one due time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum BackfillStep {
     /// Start a new run.
@@ -66,7 +66,7 @@ pub enum BackfillStep {
     LeaveInDoubt,
 }
 
-/// What a task without `period` knows about its past due times.
+/// The records of past due times of a task without `period`.
 pub struct PastRuns<'a> {
     pub task: &'a Task,
     pub state: &'a TaskState,

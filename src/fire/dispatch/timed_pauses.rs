@@ -10,7 +10,7 @@ use xcron_core::task::{Task, TaskState};
 /// How long after a pause new due times may still be waiting behind its backlog. A shorter pause gets its own length.
 const CATCH_UP_MS_MAX: u64 = 15 * 60_000;
 
-/// What the pauses with an end of a task's flows mean for its next attempts.
+/// The effect of timed flow pauses on a task's next attempts.
 #[derive(Clone, Copy, Default)]
 pub(super) struct AfterPause {
     /// The end of the latest pause, or 0. Lateness and the age of a retry count from then at the earliest.

@@ -39,7 +39,7 @@ impl PageState {
     }
 }
 
-/// What a pager knows, or is about to be told, of one incident. Stored, so the encoding is frozen.
+/// One incident's alert at a pager, sent or still to be sent. Stored, so the encoding is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct IncidentPage {
     pub(super) key: u64,

@@ -51,7 +51,7 @@ impl EntryState {
     }
 }
 
-/// What has changed in an incident since the previous notice. It affects only the wording and the order.
+/// The change of an incident since the previous notice. It affects only the wording and the order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum News {
     None,

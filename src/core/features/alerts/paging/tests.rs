@@ -1,4 +1,4 @@
-//! What a pager is sent as incidents come and go.
+//! The requests that a pager gets as incidents come and go.
 
 use super::*;
 use crate::auxiliary::AuxRow;
