@@ -7,7 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -219,6 +219,8 @@ struct Inner {
     next_turn: Mutex<Option<Duration>>,
     /// Whether it is known which targets are limited. Nothing begins before.
     knows_limits: AtomicBool,
+    /// The revision of the directory whose pauses, limits and hold are in effect.
+    applied_revision: AtomicU64,
     /// The cluster holds all firing.
     is_held: AtomicBool,
     restored: parking_lot::RwLock<Option<xcron_core::directory::Restored>>,
@@ -282,6 +284,7 @@ impl Dispatcher {
             wanted: Notify::new(),
             next_turn: Mutex::default(),
             knows_limits: AtomicBool::new(false),
+            applied_revision: AtomicU64::new(0),
             restored: parking_lot::RwLock::default(),
             is_held: AtomicBool::new(false),
             active: AtomicUsize::new(0),

@@ -110,7 +110,10 @@ pub async fn keep_flows(parts: FlowParts) {
         let known = directory.borrow_and_update().clone();
         // Before the limits of flows, because these let fires begin.
         keeper.share_quotas(known.as_ref());
-        keeper.learn(known.as_deref());
+        if let Some(known) = &known {
+            keeper.learn(known);
+            dispatcher.note_applied(known);
+        }
         let sleep = keeper.pass(&mut asking);
         let now = keeper.parts.clock.monotonic();
         let sleep = (dispatcher.keep_quotas()).map_or(sleep, |turn| sleep.min(turn.saturating_sub(now)));
@@ -147,8 +150,7 @@ impl Keeper {
     }
 
     /// Takes over the limits and the hold in the directory. Called at least once a second, so it also ends timed pauses.
-    fn learn(&mut self, directory: Option<&Directory>) {
-        let Some(directory) = directory else { return };
+    fn learn(&mut self, directory: &Directory) {
         // Before the first limits are set, because these let fires begin.
         self.parts.dispatcher.set_restored(directory.restored());
         self.parts.dispatcher.hold(directory.holds_firing());

@@ -195,6 +195,7 @@ impl TestClock {
         let is_at_goal = self.clock.wall_ms() >= advance.goal_ms;
         let context = self.surveys.overdue_context(self.clock.wall_ms());
         let directory = context.unwrap_or_default().directory;
+        self.wait_until_applied(&directory, events).await;
         let next_resume_ms = self.resume_flows(&directory, advance);
         let next_due_ms = self.wait_until_idle(&mut advance.stalled, is_at_goal, events).await?;
 
@@ -222,6 +223,14 @@ impl TestClock {
             return Ok(NextMove::Finish);
         }
         Ok(NextMove::JumpTo(next_stop_ms))
+    }
+
+    /// Waits until the dispatcher follows `directory`. It learns of an edit in the background, so the clock could
+    /// otherwise reach a due time before an acknowledged pause holds its run.
+    async fn wait_until_applied(&self, directory: &Directory, events: &mpsc::Sender<AdvanceEvent>) {
+        while !self.dispatcher.has_applied(directory) && !events.is_closed() {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
     }
 
     /// If a flow's pause ends now, has the advance wait for the timers that it has held. Returns when the next one ends.

@@ -1,5 +1,7 @@
 //! Sends the work that a flow's pause with an end has held as if it had not been late (`core/directory/timed_pauses.rs`).
 
+use std::sync::atomic::Ordering;
+
 use crate::dispatch::Dispatcher;
 use crate::window::Window;
 use xcron_cluster::raft::Group;
@@ -23,6 +25,16 @@ impl Dispatcher {
     /// The time by which this node decides whether a pause has ended.
     pub(crate) fn now_ms(&self) -> u64 {
         self.0.parts.trusted_clock.best_ms()
+    }
+
+    /// Records that the pauses, limits and hold of `directory` are now in effect.
+    pub(crate) fn note_applied(&self, directory: &Directory) {
+        self.0.applied_revision.store(directory.revision, Ordering::SeqCst);
+    }
+
+    /// Whether the pauses, limits and hold of `directory`, or of a later revision, are in effect.
+    pub(crate) fn has_applied(&self, directory: &Directory) -> bool {
+        self.0.applied_revision.load(Ordering::SeqCst) >= directory.revision
     }
 
     /// Has this node look for ended pauses at once, instead of within a second.

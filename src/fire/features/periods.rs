@@ -530,7 +530,7 @@ pub(crate) async fn check_now(groups: &Groups, directory: &Directory, now_ms: u6
     let mut parent_progress = ParentAnswers::new();
 
     for group in groups.with_tasks().collect::<Vec<_>>() {
-        for key in tasks_with_waiting_periods(group.store()).await? {
+        for key in tasks_to_check(group.store()).await? {
             let Some(view) = read_task(&group, key)? else { continue };
             // A node with the test clock holds every Raft group, so all parents are local.
             answer_from_local_parents(groups, &view, &mut parent_progress, now_ms)?;
@@ -551,8 +551,12 @@ pub(crate) async fn check_now(groups: &Groups, directory: &Directory, now_ms: u6
 }
 
 /// Returns the tasks that are known to wait for a parent task, and those whose periods no leader has checked yet.
-async fn tasks_with_waiting_periods(store: &GroupStore) -> Result<BTreeSet<TaskKey>, StoreError> {
+/// After a restore, that is all tasks with periods: until they are checked, every period that comes due is in doubt.
+async fn tasks_to_check(store: &GroupStore) -> Result<BTreeSet<TaskKey>, StoreError> {
     let mut keys = BTreeSet::new();
+    if RestoredLedgers::read(store)?.is_unhandled() {
+        keys.extend(tasks_in_index(store, WITH_PERIOD).await?);
+    }
     keys.extend(tasks_in_index(store, BLOCKED).await?);
     keys.extend(tasks_in_index(store, UNCHECKED).await?);
     Ok(keys)

@@ -22,6 +22,11 @@ pub(super) fn period_op(task: &Task, ledger: &PeriodLedger, stamp: Stamp, change
 }
 
 impl RestoredLedgers {
+    /// Whether the group was restored, and no ledger has put its periods in doubt since.
+    pub fn is_unhandled(self) -> bool {
+        self.epoch > 0 && self.at_ms.is_none()
+    }
+
     pub fn read<V: View>(view: &V) -> Result<Self, V::Error> {
         let Some(bytes) = view.auxiliary(&Self::key([], view.home()))? else {
             return Ok(Self::default());
