@@ -2,7 +2,7 @@
 # Checks the Go SDK and its README with gofmt, go vet and the race detector, and builds its conformance applications.
 # It also tests the shop of the previous release.
 # Usage: scripts/sdk-go.sh PROGRAM [gate | full], after scripts/sdk-python.sh has installed the test tools.
-# `full` adds Gin, SQLite and the benchmark's clients, which take minutes to compile.
+# `full` adds Gin, database/sql with SQLite, and the benchmark's clients, which take minutes to compile.
 # With INSTALL_ONLY it only downloads modules, and with BUILD_ONLY it stops after the applications.
 set -euo pipefail
 XCRON_BIN=$(realpath -e "${1:?usage: scripts/sdk-go.sh PROGRAM [gate | full]}")
@@ -22,7 +22,7 @@ unset XCRON_API XCRON_TOKEN XCRON_NAMESPACE XCRON_CA_FILE
 
 programs=(./pgx)
 if [ "$mode" = full ]; then
-    programs+=(./gin ./sqlite)
+    programs+=(./gin ./sql)
     GOFLAGS+=' -tags=sqlite,nomsgpack'
 fi
 

@@ -10,7 +10,7 @@ import tarfile
 from pathlib import Path
 
 from matrix import TARGET
-from world import APP, APPS, Build
+from world import APP, APPS, STACK, Build
 
 TESTS = Path(__file__).parents[1]
 SDKS = TESTS / "releases/b9174d4/sdks.tar.gz"
@@ -25,7 +25,7 @@ def build_old_release(folder: Path) -> Build:
         compile_typescript(folder)
     elif APP == "java":
         compile_java(folder)
-    elif APP == "pgx":
+    elif STACK.built.startswith("sdk-go/"):
         compile_go(folder)
 
     python_path = f"{folder}/src/sdk/python/src:{os.environ['PYTHONPATH']}"
@@ -50,7 +50,8 @@ def compile_go(folder: Path) -> None:
     module.write_text(module.read_text().replace("../../../../src/", "../../src/"))
 
     # With the flags of scripts/sdk-go.sh, the build cache already has the dependencies.
-    command = ["go", "build", "-race", "-buildvcs=false", "-o", f"{folder}/sdk-go/", "./pgx"]
+    flags = ["-race", "-buildvcs=false", "-tags=previous_release,sqlite,nomsgpack"]
+    command = ["go", "build", *flags, "-o", f"{folder}/sdk-go/", f"./{Path(STACK.built).name}"]
     subprocess.run(command, cwd=module.parent, env=os.environ | {"GOWORK": "off"}, check=True)
 
 

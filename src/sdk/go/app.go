@@ -42,7 +42,7 @@ func NewApp[Tx any](client *Client, driver Driver[Tx], config Config) (*App[Tx],
 		return nil, err
 	}
 
-	db := newDatabase(driver)
+	db := newDatabase(driver, receiver.config.Logger)
 	app := &App[Tx]{Receiver: receiver, db: db, timers: newTimers(receiver, db)}
 	receiver.store = newSQLStore(db, receiver.config, receiver.upkeep)
 	if app.hasTimers() {
@@ -104,6 +104,9 @@ func (a *App[Tx]) Start(ctx context.Context) error {
 
 // ScheduleTx sets or replaces the timer of key, if tx commits. It also works while xcron is down.
 // The schedule comes from [After] or [At]. A time in the past is due at once.
+//
+// It usually leaves the timer's task to the background. It waits for xcron, and fails if xcron refuses, for a timer that
+// is due within three times Config.ReconcileEvery, and for the first with its kind and options.
 //
 // In PostgreSQL, it fails with [ErrWrongDatabase] if the App's own connections would certainly not find the timer.
 // Like those of CancelTx and MarkDoneTx, each of its statements fails after a minute at most.

@@ -16,11 +16,15 @@ type batchedResult struct {
 }
 
 // serveBatch starts a run only if it should end within 80% of the request's timeout, judging by the slowest so far.
-// It responds by 90%, and lists the unfinished runs as failed.
-func serveBatch(runs []*Run, serve func(*Run) reply, timeout time.Duration, concurrency int) reply {
+// It responds by 90%, and lists the unfinished runs as failed. Timers hold transactions, so it waits for those.
+func serveBatch(runs []*Run, serve func(*Run) reply, timeout time.Duration, concurrency int, areTimers bool) reply {
 	timeout = cmp.Or(timeout, callbackTimeoutMax)
 	workUntil := time.Now().Add(timeout / 10 * 8)
-	mustRespond := time.After(timeout / 10 * 9)
+
+	var mustRespond <-chan time.Time
+	if !areTimers {
+		mustRespond = time.After(timeout / 10 * 9)
+	}
 
 	results := make(chan batchedResult, len(runs))
 	start := func(run *Run) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"log/slog"
 	"math/rand/v2"
 	"strings"
 	"time"
@@ -19,14 +20,16 @@ const (
 // database is a [Driver] without its type parameter.
 type database struct {
 	dialect        Dialect
+	logger         *slog.Logger
 	driverTransact func(ctx context.Context, work func(tx any) error) error
 	exec           func(ctx context.Context, tx any, statement string, args []any) (int64, error)
 	query          func(ctx context.Context, tx any, statement string, args []any) (Rows, error)
 }
 
-func newDatabase[Tx any](driver Driver[Tx]) *database {
+func newDatabase[Tx any](driver Driver[Tx], logger *slog.Logger) *database {
 	return &database{
 		dialect: driver.Dialect(),
+		logger:  logger,
 		driverTransact: func(ctx context.Context, work func(any) error) error {
 			return driver.Transact(ctx, func(tx Tx) error { return work(tx) })
 		},

@@ -1,7 +1,7 @@
 package xcron
 
 // After a failover, the old server's connections can stay silent for as long as TCP retries. So each step of the SDK's
-// own transactions has a deadline, at which the transaction is cut off: its caller stops waiting, its contexts end, and
+// own transactions has a deadline, at which the transaction is cut off: its contexts end, its connection is cut, and
 // it never begins to commit. See "Deadlines" in tests/conformance/protocol.md.
 
 import (
@@ -18,6 +18,9 @@ const (
 	ownStepMax = 10 * time.Second
 	// callerStatementMax is longer, because a statement in the caller's transaction may wait for a running handler.
 	callerStatementMax = time.Minute
+	// cutOffWaitMax is how long a transaction gets to end after its cut-off. A platform may freeze the process once it
+	// has responded, so the response must not come before the connection is cut.
+	cutOffWaitMax = 4 * time.Second
 )
 
 var (
@@ -56,9 +59,9 @@ func (d *database) transact(ctx, wait context.Context, work func(session) error)
 	dog.timer = time.AfterFunc(ownStepMax, func() { dog.cutOff(errOwnStepLate) })
 	defer dog.pause()
 
-	// The transaction needs a goroutine of its own, because some calls ignore their context, such as MySQL's commit.
+	// The transaction needs a goroutine of its own, because a handler or a driver may ignore its cut-off.
 	result := inBackground(func() error {
-		err := d.driverTransact(cutoff.With(wait, lifetime), func(tx any) error {
+		err := d.driverTransact(cutoff.With(wait, lifetime, d.logger), func(tx any) error {
 			// The last step is the commit or the rollback.
 			defer dog.beginStep()
 
@@ -78,12 +81,24 @@ func (d *database) transact(ctx, wait context.Context, work func(session) error)
 	case err = <-result:
 	case <-lifetime.Done():
 		err = lifetime.Err()
+		endStatements(context.Cause(lifetime))
+		d.awaitEnd(result)
 	}
 
 	if err != nil && lifetime.Err() != nil {
 		return context.Cause(lifetime)
 	}
 	return err
+}
+
+// awaitEnd waits for the result of a transaction that has been cut off.
+func (d *database) awaitEnd(result <-chan error) {
+	select {
+	case <-result:
+	case <-time.After(cutOffWaitMax):
+		d.logger.Warn("xcron: a transaction has not ended after its cut-off, and keeps its place in the pool. " +
+			"Pass a handler's context to all its calls")
+	}
 }
 
 // inBackground turns a panic into an error, because it would otherwise end the process.
@@ -114,7 +129,7 @@ func (s session) step(statement func(context.Context) error) error {
 		return statement(s.ctx)
 	}
 
-	// The drivers close a connection whose statement outlasts its context.
+	// The drivers close a connection whose statement outlasts its context. pgx also sends a cancel request.
 	ctx, cancel := context.WithTimeoutCause(s.ctx, callerStatementMax, errCallerStatementLate)
 	defer cancel()
 

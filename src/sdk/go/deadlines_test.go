@@ -2,6 +2,7 @@ package xcron_test
 
 import (
 	"context"
+	"fmt"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -156,4 +157,23 @@ func TestAStatementInTheCallersTransactionHasADeadline(t *testing.T) {
 
 		contains(t, err, "did not respond within 60 s")
 	})
+}
+
+func TestABatchWaitsForItsRunningTimer(t *testing.T) {
+	// With a retry, the batch comes from tasks with callback.batch.
+	for _, attempt := range []int{1, 2} {
+		synctest.Test(t, func(t *testing.T) {
+			db := &fakePostgreSQL{isMarkerLocked: true}
+			app := appOn(db, func(context.Context) { time.Sleep(time.Minute) })
+
+			const run = `{"id": %q, "task": "timer", "attempt": %d, "body": {"key": "order", "token": "0f"}}`
+			request := callback("batch", fmt.Sprintf("["+run+", "+run+"]", "slow", attempt, "next", attempt))
+			request.URL.Path = "/xcron/timers"
+			request.Header.Set("Xcron-Batch", "2")
+			request.Header.Set("Xcron-Timeout", "10")
+
+			contains(t, send(app, request).Body, `{"failed":["next"]}`)
+			equal(t, db.commits.Load(), 1)
+		})
+	}
 }

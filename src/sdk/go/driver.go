@@ -50,8 +50,8 @@ type Rows interface {
 
 // NewSQLDriver returns the driver for database/sql.
 //
-// MySQL's driver cannot interrupt a commit or a rollback. If the database goes silent during one, the SDK stops waiting,
-// but the connection leaves the pool only when TCP gives up, or after the data source's readTimeout.
+// The SDK cuts a connection of pgx/stdlib or go-sql-driver/mysql that passes a deadline. With another driver, it logs a
+// warning if it cannot, and the connection may then stay taken until the driver's read timeout.
 //
 // In SQLite, set a busy timeout. A timer's handler there gets a guarded transaction, which stops its statements if
 // SQLite rolls back by itself. [sql.Tx.Stmt] fails in that transaction, so use [sql.Tx.Prepare].
@@ -77,13 +77,19 @@ func (d sqlDriver) Transact(ctx context.Context, work func(*sql.Tx) error) error
 	}
 	defer conn.Close()
 
-	// database/sql would roll the transaction back as soon as the caller's context ends.
-	ctx = cutoff.Lifetime(ctx)
+	var driverConn any
+	if err := conn.Raw(func(raw any) error { driverConn = raw; return nil }); err != nil {
+		return err
+	}
+	stopWatching := cutoff.Watch(ctx, driverConn)
 	defer func() {
-		if ctx.Err() != nil {
+		if stopWatching() {
 			discard(conn)
 		}
 	}()
+
+	// database/sql would roll the transaction back as soon as the caller's context ends.
+	ctx = cutoff.Lifetime(ctx)
 
 	switch d.dialect {
 	case MySQL:
@@ -120,7 +126,8 @@ func discard(conn *sql.Conn) {
 	_ = conn.Raw(func(any) error { return driver.ErrBadConn })
 }
 
-// inTransaction interrupts the transaction's beginning and end when lifetime ends, if the driver can.
+// inTransaction interrupts the transaction's beginning and end when lifetime ends. That matters for a
+// driver whose connection [cutoff.Watch] cannot cut.
 func inTransaction(lifetime context.Context, conn *sql.Conn, work func(*sql.Tx) error) error {
 	ctx, interrupt := context.WithCancel(context.WithoutCancel(lifetime))
 	defer interrupt()

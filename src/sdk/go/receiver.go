@@ -198,7 +198,7 @@ func (r *Receiver) serve(name string, request *http.Request) reply {
 		return serveTimerBatch(runs, admit)
 	}
 	if isBatch(header) {
-		return serveBatch(runs, admit, headerSeconds(header, "Xcron-Timeout"), r.config.BatchConcurrency)
+		return serveBatch(runs, admit, headerSeconds(header, "Xcron-Timeout"), r.config.BatchConcurrency, name == timersRoute)
 	}
 	return admit(runs[0])
 }

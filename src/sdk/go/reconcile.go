@@ -54,17 +54,32 @@ func (t *timers) reconcile(ctx context.Context) error {
 		if err != nil || len(page) == 0 {
 			return cmp.Or(err, r.failure)
 		}
-		if len(page) == pageRows && r.isIntact == nil {
+
+		unconfirmed, overdue := splitUnconfirmed(page)
+		if len(page) == pageRows && len(overdue) > len(unconfirmed) && r.isIntact == nil {
 			r.listIntact(ctx, beganMs)
 		}
 
 		// Without progress, other transactions have locked all these rows, and the next page would be the same.
-		hasProgressed, err := r.repairPage(ctx, page)
-		if err != nil || !hasProgressed {
+		// A page that is not full is the last, because a busy shop adds new rows all the time.
+		hasProgressed, err := r.repairPage(ctx, unconfirmed, overdue)
+		if err != nil || !hasProgressed || len(page) < pageRows {
 			return cmp.Or(err, r.failure)
 		}
 	}
 	return r.failure
+}
+
+// splitUnconfirmed separates the rows that are not due yet, and whose task ScheduleTx has left to the background.
+func splitUnconfirmed(page []timerRow) (unconfirmed, overdue []timerRow) {
+	for _, timer := range page {
+		if timer.checkMs == 0 && timer.token != "" && timer.dueMs > nowMs() {
+			unconfirmed = append(unconfirmed, timer)
+		} else {
+			overdue = append(overdue, timer)
+		}
+	}
+	return unconfirmed, overdue
 }
 
 // listIntact spares a backlog one request for each timer. It ignores errors, because the remaining tasks are read singly.
@@ -165,16 +180,16 @@ type repairPlan struct {
 	redrives []Object
 }
 
-func (r *reconciliation) repairPage(ctx context.Context, page []timerRow) (hasProgressed bool, err error) {
+func (r *reconciliation) repairPage(ctx context.Context, unconfirmed, overdue []timerRow) (hasProgressed bool, err error) {
 	plan := &repairPlan{changes: map[timerRow]timerRow{}}
-	for _, timer := range page {
+	r.confirm(ctx, unconfirmed, plan)
+	for _, timer := range overdue {
 		if time.Now().Before(r.deadline) {
 			r.inspect(ctx, timer, plan)
 		}
 	}
 
-	replaced, err := r.replaceLost(ctx, plan)
-	if err != nil {
+	if err := r.replaceLost(ctx, plan); err != nil {
 		return false, err
 	}
 	if len(plan.redrives) > 0 {
@@ -182,12 +197,26 @@ func (r *reconciliation) repairPage(ctx context.Context, page []timerRow) (hasPr
 		r.failure = cmp.Or(err, r.failure)
 	}
 
-	hasProgressed, err = bookkeepResult(ctx, r.db, func(s session) (bool, error) { return r.store(s, plan.changes) })
+	stored, err := bookkeepResult(ctx, r.db, func(s session) (storedPage, error) { return r.store(s, plan.changes) })
 	if err != nil {
 		return false, err
 	}
 	// Replaced tasks are deleted, so that no open failure outlives a timer that has run.
-	return hasProgressed, r.tasks.delete(ctx, replaced)
+	return stored.hasProgressed, r.tasks.delete(ctx, stored.replaced)
+}
+
+// confirm creates tasks under the ids that they usually have already. That takes one request, and reading them many.
+func (r *reconciliation) confirm(ctx context.Context, timers []timerRow, plan *repairPlan) {
+	for index, err := range r.tasks.create(ctx, timers, r.stamp) {
+		timer := timers[index]
+		changed := r.checked(timer)
+
+		if err != nil {
+			r.failure = fmt.Errorf("the task of the timer %q could not be created: %w", timer.id, err)
+			changed.checkMs = nowMs()
+		}
+		plan.changes[timer] = changed
+	}
 }
 
 func (r *reconciliation) inspect(ctx context.Context, timer timerRow, plan *repairPlan) {
@@ -216,16 +245,16 @@ func (r *reconciliation) inspect(ctx context.Context, timer timerRow, plan *repa
 	}
 }
 
-// replaceLost creates new tasks, adds their rows to the plan's changes, and returns the old rows.
-func (r *reconciliation) replaceLost(ctx context.Context, plan *repairPlan) ([]timerRow, error) {
+// replaceLost creates new tasks, and adds their rows to the plan's changes.
+func (r *reconciliation) replaceLost(ctx context.Context, plan *repairPlan) error {
 	if len(plan.lost) == 0 {
-		return nil, nil
+		return nil
 	}
 
 	// If a task has succeeded, its handler has usually deleted the row since the page was read.
 	current, err := r.readRows(ctx, idsOf(plan.lost))
 	if err != nil {
-		return nil, err
+		return err
 	}
 	lost := slices.DeleteFunc(current, func(timer timerRow) bool { return !slices.Contains(plan.lost, timer) })
 
@@ -235,25 +264,32 @@ func (r *reconciliation) replaceLost(ctx context.Context, plan *repairPlan) ([]t
 		renewed = append(renewed, r.checked(timer))
 	}
 
-	var replaced []timerRow
 	for index, err := range r.tasks.create(ctx, renewed, r.stamp) {
 		if err != nil {
 			r.failure = fmt.Errorf("the task of the timer %q could not be created: %w", lost[index].id, err)
 			continue
 		}
 		plan.changes[lost[index]] = renewed[index]
-		replaced = append(replaced, lost[index])
 	}
-	return replaced, nil
+	return nil
 }
 
-// store changes the rows that nobody else has changed or locked, and reports whether it could lock any.
-func (r *reconciliation) store(s session, changes map[timerRow]timerRow) (bool, error) {
+type storedPage struct {
+	// hasProgressed is false if no row could be locked.
+	hasProgressed bool
+	// replaced has the old versions of the rows that now have a new task. It lacks a timer that has run meanwhile,
+	// whose old task has the proof of that.
+	replaced []timerRow
+}
+
+// store changes the rows that nobody else has changed or locked.
+func (r *reconciliation) store(s session, changes map[timerRow]timerRow) (storedPage, error) {
 	locked, err := r.table.tryLock(s, idsOf(slices.Collect(maps.Keys(changes)))...)
 	if err != nil {
-		return false, err
+		return storedPage{}, err
 	}
 
+	stored := storedPage{hasProgressed: len(locked) > 0}
 	checks := map[string]int64{}
 	for _, timer := range locked {
 		changed, isAsRead := changes[timer]
@@ -267,10 +303,11 @@ func (r *reconciliation) store(s session, changes map[timerRow]timerRow) (bool, 
 			checks[timer.id] = changed.checkMs
 		default:
 			err = r.table.update(s, changed)
+			stored.replaced = append(stored.replaced, timer)
 		}
 		if err != nil {
-			return false, err
+			return storedPage{}, err
 		}
 	}
-	return len(locked) > 0, r.table.setChecks(s, checks)
+	return stored, r.table.setChecks(s, checks)
 }

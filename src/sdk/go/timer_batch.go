@@ -3,7 +3,6 @@ package xcron
 import (
 	"net/http"
 	"strconv"
-	"sync/atomic"
 	"time"
 )
 
@@ -11,7 +10,7 @@ const (
 	// Batches are offered only while timers take at most quickTimerMax, because only then is the request a large cost.
 	quickTimerMax = 20 * time.Millisecond
 	offeredTimers = 16
-	// A batch gets its response within timerBatchMax, so that a slow handler cannot hold back the batch's other timers.
+	// A batch starts no timer after timerBatchMax, so that xcron can give the others to more slots and processes.
 	timerBatchMax = 500 * time.Millisecond
 )
 
@@ -30,30 +29,22 @@ func setPace(response, request http.Header, status int, spent time.Duration) {
 
 // serveTimerBatch runs the timers one after another, each in its own slot and transaction. xcron sends those that
 // the response lists as failed again alone, so every reply but a plain success is left to that callback.
+// It never responds during a timer, because a platform may then freeze the process with that transaction open.
 func serveTimerBatch(runs []*Run, serve func(*Run) reply) reply {
-	var hasStarted, isBusy atomic.Bool
+	began := time.Now()
+	done := map[*Run]bool{}
 
-	serveUnlessBusy := func(run *Run) reply {
-		if isBusy.Load() {
-			return replyFailed
-		}
-
+	for index, run := range runs {
 		response := serve(run)
-		if response.status == http.StatusTooManyRequests {
-			isBusy.Store(true)
-		} else {
-			hasStarted.Store(true)
+		isBusy := response.status == http.StatusTooManyRequests
+		if isBusy && index == 0 {
+			return response
 		}
 
-		if response.flag != "" {
-			return replyFailed
+		done[run] = response.status == http.StatusOK && response.flag == ""
+		if isBusy || time.Since(began) >= timerBatchMax {
+			break
 		}
-		return response
 	}
-	response := serveBatch(runs, serveUnlessBusy, timerBatchMax, 1)
-
-	if isBusy.Load() && !hasStarted.Load() {
-		return replyWith(http.StatusTooManyRequests, "this process has no free slot for a timer").withFlag("Xcron-Busy")
-	}
-	return response
+	return batchReply(runs, done)
 }

@@ -11,7 +11,10 @@ import (
 	"unicode/utf8"
 )
 
-const definitionBytesMax = 16_000
+const (
+	definitionBytesMax = 16_000
+	historyMax         = 365 * 24 * time.Hour
+)
 
 // timerRow is a row of xcron_timers.
 type timerRow struct {
@@ -24,7 +27,7 @@ type timerRow struct {
 	dueMs      int64
 	// arms counts how often the task has been replaced.
 	arms int
-	// checkMs is when reconcile next checks the task. 0 means that xcron does not have the task yet.
+	// checkMs is when reconcile next checks the task. 0 means that xcron may not have the task yet.
 	checkMs int64
 }
 
@@ -69,6 +72,22 @@ type timerOptions struct {
 	Flow         string            `json:"flow,omitzero"`
 	Labels       map[string]string `json:"labels,omitzero"`
 	OverdueAfter Duration          `json:"overdue_after,omitzero"`
+	History      Object            `json:"history,omitzero"`
+}
+
+// check refuses a bad history at once, because xcron's own refusal would come too late during an outage.
+func (options timerOptions) check() error {
+	history, hasHistory := options.History["for"].(Duration)
+
+	switch {
+	case !hasHistory:
+		return nil
+	case history <= 0 || time.Duration(history) > historyMax:
+		return errors.New("xcron: a timer's history must be positive, and at most 365 days")
+	case len(options.Labels) >= labelsMax:
+		return errors.New("xcron: a timer with a history can have at most 7 labels, because xcron finds it through the eighth")
+	}
+	return nil
 }
 
 // TimerOption is an option of [App.ScheduleTx].
@@ -92,6 +111,11 @@ func WithLabels(labels map[string]string) TimerOption {
 // WithOverdueAfter sets how long after its due time xcron reports a timer that has not run. Default: 15 minutes.
 func WithOverdueAfter(limit time.Duration) TimerOption {
 	return func(options *timerOptions) { options.OverdueAfter = Duration(limit) }
+}
+
+// WithHistory keeps the outcome of a finished timer for this long, up to 365 days, as proof that it ran.
+func WithHistory(keepFor time.Duration) TimerOption {
+	return func(options *timerOptions) { options.History = Object{"for": Duration(keepFor)} }
 }
 
 func checkKey(key string) error {
@@ -124,6 +148,9 @@ func newTimerRow(key string, args TimerArgs, when Schedule, options []TimerOptio
 	definition := timerDefinition{Handler: args.Kind(), Body: body, AfterMs: afterMs}
 	for _, option := range options {
 		option(&definition.timerOptions)
+	}
+	if err := definition.check(); err != nil {
+		return timerRow{}, err
 	}
 
 	text, err := encodeJSON(definition)

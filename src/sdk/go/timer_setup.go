@@ -37,12 +37,13 @@ type timerSetup struct {
 	config Config
 
 	// While isDown is set, ScheduleTx only writes rows.
-	isDown      atomic.Bool
-	isTestClock atomic.Bool
+	isDown atomic.Bool
+	// hasReconciler tells whether the latest setup has put the task of reconcile, which creates lost tasks.
+	hasReconciler atomic.Bool
 	// totalLimit is the limit of all processes together, or 0.
 	totalLimit atomic.Int64
 	dueMs      atomic.Int64
-	// acceptedOptions has the timers' options that xcron has accepted since the latest setup.
+	// acceptedOptions has the handlers and options that xcron has accepted since a setup or the queue last failed.
 	acceptedOptions cache[bool]
 
 	// running is held during a setup, and guards the fields below.
@@ -99,11 +100,15 @@ func (s *timerSetup) runIfOverdue(ctx context.Context, tasks timerTasks) {
 
 func (s *timerSetup) run(ctx context.Context, tasks timerTasks) error {
 	err := s.prepare(ctx, tasks)
-	s.acceptedOptions.clear()
+	if errors.Is(err, context.Canceled) {
+		return err
+	}
+	if err != nil {
+		s.hasReconciler.Store(false)
+		s.acceptedOptions.clear()
+	}
 
 	switch {
-	case errors.Is(err, context.Canceled):
-		return err
 	case err == nil:
 		s.isDown.Store(false)
 		s.dueMs.Store(msFromNow(2 * s.config.ReconcileEvery))
@@ -136,13 +141,18 @@ func (s *timerSetup) prepare(ctx context.Context, tasks timerTasks) error {
 		return err
 	}
 	// On the test clock, the task of reconcile would add thousands of callbacks to each simulated day.
-	s.isTestClock.Store(clock.Frozen)
 	if clock.Frozen {
+		s.hasReconciler.Store(false)
 		return nil
 	}
 
 	s.setLimit(ctx, tasks, flow)
-	return tasks.putReconciler(ctx, s.config.ReconcileEvery)
+	if err := tasks.putReconciler(ctx, s.config.ReconcileEvery); err != nil {
+		return err
+	}
+
+	s.hasReconciler.Store(true)
+	return nil
 }
 
 // readFlow learns the limit.

@@ -35,6 +35,8 @@ type timerTasks struct {
 	client   *Client
 	url      string
 	signWith string
+	// sendsFullDelay is set for the ScheduleTx that waits for xcron. Later requests send what remains of a timer's delay.
+	sendsFullDelay bool
 }
 
 // flow has the limits of all timers without a flow of their own.
@@ -108,7 +110,7 @@ func (t timerTasks) spec(timer timerRow, stamp string) (*TaskSpec, error) {
 	isReplacement := timer.arms > 0
 
 	schedule := At(due)
-	if definition.AfterMs != nil && isReplacement {
+	if definition.AfterMs != nil && !t.sendsFullDelay {
 		schedule = After(time.Until(due))
 	} else if definition.AfterMs != nil {
 		schedule = After(time.Duration(*definition.AfterMs) * time.Millisecond)
@@ -142,6 +144,7 @@ func (t timerTasks) spec(timer timerRow, stamp string) (*TaskSpec, error) {
 		Flow:         cmp.Or(definition.Flow, t.handlerFlow(definition.Handler)),
 		Retry:        cmp.Or(definition.Retry, Retry{Preset: "persistent"}),
 		OverdueAfter: definition.OverdueAfter,
+		History:      definition.History,
 	}, nil
 }
 

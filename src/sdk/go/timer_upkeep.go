@@ -11,8 +11,10 @@ import (
 )
 
 const (
-	unsentMax   = 1000
+	unsentMax   = 10_000
 	obsoleteMax = 10_000
+	// sendPause follows a request that was not full, so that a busy process sends few requests.
+	sendPause = 100 * time.Millisecond
 	// commitWaitMax is how long a cancellation may take to commit, before its task is left in xcron.
 	commitWaitMax = 30 * time.Second
 )
@@ -23,8 +25,9 @@ type unsentTask struct {
 }
 
 type obsoleteTask struct {
-	timer    timerRow
-	queuedAt time.Time
+	timer      timerRow
+	queuedAt   time.Time
+	hasHistory bool
 }
 
 // offer drops the item if the queue is full.
@@ -61,10 +64,14 @@ func (t *timers) maintain(ctx context.Context) {
 }
 
 func (t *timers) discard(timer timerRow) {
-	if timer.token != "" {
-		timer.definition = ""
-		offer(t.obsolete, obsoleteTask{timer: timer, queuedAt: time.Now()})
+	if timer.token == "" {
+		return
 	}
+
+	// A timer whose definition cannot be read has never had a task.
+	definition, _ := timer.parse()
+	timer.definition = ""
+	offer(t.obsolete, obsoleteTask{timer: timer, queuedAt: time.Now(), hasHistory: definition.History != nil})
 }
 
 // deleteObsolete reads the rows to see which cancellations have committed, because Go's transactions have no hook.
@@ -85,6 +92,11 @@ func (t *timers) deleteObsolete(ctx context.Context, page []obsoleteTask) error 
 
 	var gone []timerRow
 	for _, task := range page {
+		// The cancellation may have been rolled back. Once the timer is due, its task may be the proof that it ran.
+		if task.hasHistory && task.timer.dueMs <= nowMs() {
+			continue
+		}
+
 		if !isLive[task.timer.token] {
 			gone = append(gone, task.timer)
 		} else if time.Since(task.queuedAt) < commitWaitMax {
@@ -98,12 +110,17 @@ func (t *timers) readRows(ctx context.Context, ids []any) ([]timerRow, error) {
 	return bookkeepResult(ctx, t.db, func(s session) ([]timerRow, error) { return t.table.read(s, ids...) })
 }
 
-// sendUnsent creates tasks for the callers that hold SQLite's write lock.
+// sendUnsent creates the queued tasks. It never uses the database, where a frozen process would keep its locks.
 func (t *timers) sendUnsent(ctx context.Context) {
 	for {
 		select {
 		case first := <-t.unsent:
-			t.sendPage(ctx, append(takeQueued(t.unsent, pageRows-1), first))
+			page := append(takeQueued(t.unsent, pageRows-1), first)
+			t.sendPage(ctx, page)
+
+			if len(page) < pageRows {
+				sleep(ctx, sendPause)
+			}
 		case <-ctx.Done():
 			return
 		}
@@ -117,7 +134,7 @@ func (t *timers) sendPage(ctx context.Context, page []unsentTask) {
 	}
 
 	for stamp, rows := range byStamp {
-		if err := cmp.Or(t.tasks.create(ctx, rows, stamp)...); err != nil {
+		if err := cmp.Or(t.queuedTasks.create(ctx, rows, stamp)...); err != nil && ctx.Err() == nil {
 			t.config.Logger.Warn("xcron: the task of a timer is left to reconcile", "error", err)
 			// The next ScheduleTx waits for xcron, and so learns of the refusal or the outage.
 			t.setup.acceptedOptions.clear()

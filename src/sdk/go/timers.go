@@ -20,9 +20,11 @@ type timers struct {
 	work   *group
 	upkeep *group
 
-	// tasks is for background work. quickTasks is for callers that hold a transaction.
-	tasks      timerTasks
-	quickTasks timerTasks
+	// tasks is for background work. quickTasks is for callers that hold a transaction. queuedTasks never retries,
+	// because a process that was frozen meanwhile would send an outdated delay.
+	tasks       timerTasks
+	quickTasks  timerTasks
+	queuedTasks timerTasks
 
 	handlers registry[timerHandler]
 	setup    *timerSetup
@@ -40,17 +42,18 @@ func newTimers(receiver *Receiver, db *database) *timers {
 	timersTable := newTimersTable(config.TimersTable)
 
 	return &timers{
-		config:     config,
-		db:         db,
-		table:      timersTable,
-		work:       receiver.work,
-		upkeep:     receiver.upkeep,
-		tasks:      timerTasks{client: receiver.client.with(5*time.Second, 1), url: url, signWith: config.SignWith},
-		quickTasks: timerTasks{client: receiver.client.with(config.ScheduleTimeout, 0), url: url, signWith: config.SignWith},
-		setup:      newTimerSetup(config),
-		stamps:     &stamps{db: db, table: timersTable, logger: config.Logger},
-		unsent:     make(chan unsentTask, unsentMax),
-		obsolete:   make(chan obsoleteTask, obsoleteMax),
+		config:      config,
+		db:          db,
+		table:       timersTable,
+		work:        receiver.work,
+		upkeep:      receiver.upkeep,
+		tasks:       timerTasks{client: receiver.client.with(5*time.Second, 1), url: url, signWith: config.SignWith},
+		quickTasks:  timerTasks{client: receiver.client.with(config.ScheduleTimeout, 0), url: url, signWith: config.SignWith, sendsFullDelay: true},
+		queuedTasks: timerTasks{client: receiver.client.with(5*time.Second, 0), url: url, signWith: config.SignWith},
+		setup:       newTimerSetup(config),
+		stamps:      &stamps{db: db, table: timersTable, logger: config.Logger},
+		unsent:      make(chan unsentTask, unsentMax),
+		obsolete:    make(chan obsoleteTask, obsoleteMax),
 	}
 }
 
@@ -122,25 +125,22 @@ func (t *timers) lockForSchedule(s session, timer timerRow) (stored timerRow, ma
 	return stored, mayReadStamps, t.table.explain(s, err)
 }
 
+// waitsForXcron is false for most timers, because the caller holds locks. See "Creating the task" in the protocol.
 func (t *timers) waitsForXcron(timer timerRow) bool {
 	if t.setup.isDown.Load() {
 		return false
 	}
-	if t.db.dialect != SQLite || t.setup.isTestClock.Load() || !t.isStarted.Load() {
-		return true
-	}
 
-	// The caller holds SQLite's only write lock. It waits only if reconcile could not create a lost task in time, or if
-	// xcron might refuse the options.
-	isSoon := timer.dueMs < msFromNow(3*t.config.ReconcileEvery)
-	return isSoon || !t.setup.acceptedOptions.get(optionsKey(timer))
+	hasQueue := t.isStarted.Load() && t.upkeep.ctx.Err() == nil
+	canRepairInTime := t.setup.hasReconciler.Load() && timer.dueMs > msFromNow(3*t.config.ReconcileEvery)
+	return !hasQueue || !canRepairInTime || !t.setup.acceptedOptions.get(optionsKey(timer))
 }
 
-// optionsKey identifies the options of a row that this process has just encoded, and which therefore parses.
+// optionsKey identifies the handler and options of a row that this process has just encoded, and which therefore parses.
 func optionsKey(timer timerRow) string {
 	definition, _ := timer.parse()
-	options, _ := encodeJSON(definition.timerOptions)
-	return string(options)
+	key, _ := encodeJSON(timerDefinition{Handler: definition.Handler, timerOptions: definition.timerOptions})
+	return string(key)
 }
 
 // createTask reports whether xcron has the task now. It does not wait for xcron if the timer's checkMs is 0.
@@ -179,9 +179,7 @@ func (t *timers) createTask(s session, timer timerRow, mayReadStamps bool) (hasT
 		return false, s.ctx.Err()
 	}
 
-	if t.db.dialect == SQLite {
-		t.setup.acceptedOptions.put(optionsKey(timer), true)
-	}
+	t.setup.acceptedOptions.put(optionsKey(timer), true)
 	return true, nil
 }
 

@@ -28,11 +28,9 @@ func (d driver) Transact(ctx context.Context, work func(pgx.Tx) error) error {
 	return d.pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) error {
 		lifetime := cutoff.Lifetime(ctx)
 
-		// Closing the socket also ends a handler's statement that has another context.
-		socket := conn.Conn().PgConn().Conn()
-		unlink := context.AfterFunc(lifetime, func() { socket.Close() })
+		stopWatching := cutoff.Watch(ctx, conn.Conn())
 		defer func() {
-			if !unlink() {
+			if stopWatching() {
 				// The pool discards a connection only if pgx knows that it is closed.
 				conn.Conn().Close(lifetime)
 			}

@@ -1,16 +1,17 @@
-// The conformance application on Gin and GORM, for MySQL.
+// The conformance application on Gin and GORM, for MySQL and PostgreSQL.
 package main
 
 import (
 	"context"
 	"net/http"
-	"os"
 
 	"github.com/gin-gonic/gin"
 	"gorm.io/driver/mysql"
+	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 
 	"conformance/shop"
+	"xcron"
 	"xcron/xcrongorm"
 )
 
@@ -20,8 +21,13 @@ type effect struct {
 }
 
 func main() {
-	source := shop.DataSource(os.Getenv("DATABASE_URL"))
-	db := shop.Must(gorm.Open(mysql.Open(source), &gorm.Config{PrepareStmt: true}))
+	dialect, source := shop.Database()
+	dialector := mysql.Open(source)
+	if dialect == xcron.PostgreSQL {
+		dialector = postgres.Open(source)
+	}
+
+	db := shop.Must(gorm.Open(dialector, &gorm.Config{PrepareStmt: true}))
 	pool := shop.Must(db.DB())
 	pool.SetMaxOpenConns(shop.PoolSize())
 	pool.SetMaxIdleConns(shop.PoolSize())

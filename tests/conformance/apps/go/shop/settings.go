@@ -7,6 +7,8 @@ import (
 	"os"
 	"strconv"
 	"strings"
+
+	"xcron"
 )
 
 // Must panics after an error.
@@ -24,6 +26,15 @@ func number(variable, fallback string) int {
 // PoolSize is the number of database connections.
 func PoolSize() int {
 	return number("POOL_SIZE", "30")
+}
+
+// Database returns the kind of the application's database, and its data source.
+func Database() (xcron.Dialect, string) {
+	databaseURL := os.Getenv("DATABASE_URL")
+	scheme, _, _ := strings.Cut(databaseURL, ":")
+
+	dialects := map[string]xcron.Dialect{"postgresql": xcron.PostgreSQL, "mysql": xcron.MySQL, "sqlite": xcron.SQLite}
+	return dialects[scheme], DataSource(databaseURL)
 }
 
 // DataSource converts the suite's URL of a database into the form of its Go driver.

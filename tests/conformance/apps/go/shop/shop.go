@@ -15,6 +15,8 @@ import (
 	"xcron"
 )
 
+var withHistory func(time.Duration) xcron.TimerOption
+
 type release struct{ work }
 type price struct{ work }
 
@@ -25,6 +27,7 @@ type order struct {
 	work
 	AfterMs        *time.Duration `json:"after_ms"`
 	OverdueAfterMs time.Duration  `json:"overdue_after_ms"`
+	HistoryMs      *time.Duration `json:"history_ms"`
 	At             time.Time
 	Handler        string
 	Flow           string
@@ -189,8 +192,13 @@ func (s *Shop[Tx]) schedule(ctx context.Context, tx Tx, order order) error {
 		args = price{order.Then}
 	}
 
-	return s.app.ScheduleTx(ctx, tx, order.Name, args, when,
-		xcron.WithFlow(order.Flow), xcron.WithRetry(order.Retry), xcron.WithOverdueAfter(order.OverdueAfterMs*time.Millisecond))
+	options := []xcron.TimerOption{
+		xcron.WithFlow(order.Flow), xcron.WithRetry(order.Retry), xcron.WithOverdueAfter(order.OverdueAfterMs * time.Millisecond),
+	}
+	if order.HistoryMs != nil {
+		options = append(options, withHistory(*order.HistoryMs*time.Millisecond))
+	}
+	return s.app.ScheduleTx(ctx, tx, order.Name, args, when, options...)
 }
 
 func (s *Shop[Tx]) pay(ctx context.Context, order order) (string, error) {

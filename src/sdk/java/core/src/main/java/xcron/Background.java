@@ -8,6 +8,7 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.Future;
 import java.util.concurrent.ScheduledExecutorService;
+import java.util.concurrent.ScheduledThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.TimeoutException;
 import java.util.concurrent.atomic.AtomicBoolean;
@@ -15,6 +16,13 @@ import java.util.concurrent.atomic.AtomicBoolean;
 /** Helpers for background work on daemon threads, which never keep the JVM alive. */
 final class Background {
     static final System.Logger LOG = System.getLogger("xcron");
+    private static final ScheduledThreadPoolExecutor ALARMS = new ScheduledThreadPoolExecutor(1, Background::outside);
+
+    static {
+        ALARMS.setRemoveOnCancelPolicy(true);
+        ALARMS.setKeepAliveTime(1, TimeUnit.MINUTES);
+        ALARMS.allowCoreThreadTimeOut(true);
+    }
 
     private Background() { }
 
@@ -30,6 +38,11 @@ final class Background {
         thread.setContextClassLoader(Thread.currentThread().getContextClassLoader());
         thread.setDaemon(true);
         return thread;
+    }
+
+    /** Runs the action after the delay. It must not block, because all alarms share one thread. */
+    static Future<?> alarm(Duration delay, Runnable action) {
+        return ALARMS.schedule(action, delay.toNanos(), TimeUnit.NANOSECONDS);
     }
 
     /**

@@ -23,8 +23,11 @@ final class Batch {
 
     private Batch() { }
 
-    /** Handles the runs, and returns the ids of those that failed or did not finish in time, which xcron retries. */
-    static List<String> run(List<Run> runs, String timeout, int concurrency, Predicate<Run> handle) {
+    /**
+     * Handles the runs, and returns the ids of those that failed or did not finish in time, which xcron retries. Timers
+     * are always waited for, because a platform may freeze the process after the response, with their transactions.
+     */
+    static List<String> run(List<Run> runs, String timeout, int concurrency, boolean areTimers, Predicate<Run> handle) {
         double nanos = 1e9 * (timeout.matches("\\d{1,6}(\\.\\d+)?") ? Double.parseDouble(timeout) : TIMEOUT_SECS_MAX);
         long start = System.nanoTime();
         Set<Run> done = ConcurrentHashMap.newKeySet();
@@ -38,7 +41,7 @@ final class Batch {
             slowest.accumulateAndGet(System.nanoTime() - began, Math::max);
         }, pool)).toArray(CompletableFuture<?>[]::new);
         pool.shutdown();
-        long left = (long) (nanos * RESPONSE_SHARE) - (System.nanoTime() - start);
+        long left = areTimers ? Long.MAX_VALUE : (long) (nanos * RESPONSE_SHARE) - (System.nanoTime() - start);
         Background.await(CompletableFuture.allOf(attempts), Duration.ofNanos(left));
         return runs.stream().filter(run -> !done.contains(run)).map(Run::id).toList();
     }

@@ -11,7 +11,8 @@ import java.time.Duration;
  * implementations of {@link Database} need it, for beginning and ending their transactions.
  *
  * <p>This is JDBC's network timeout, at which the driver closes the connection, and the pool then discards it. A query
- * timeout would not do, because it only asks the silent server to cancel the statement.
+ * timeout would not do, because it only asks the silent server to cancel the statement. PostgreSQL also gets
+ * a {@link Cancellation}.
  */
 public final class Deadline implements AutoCloseable {
     static final Duration OWN_STEP = Duration.ofSeconds(10);
@@ -35,23 +36,45 @@ public final class Deadline implements AutoCloseable {
     private final Duration limit;
     /** The application's timeout, or {@link #UNCHANGED} if that is shorter or the driver has none. */
     private int beforeMs = UNCHANGED;
+    /** Whether this covers one step, such as a commit. Otherwise each statement has its own {@link Cancellation}. */
+    private final boolean isOneStep;
+    private Cancellation cancellation;
+    private boolean hasCancelled;
 
-    private Deadline(Connection connection, Duration limit) {
+    private Deadline(Connection connection, Duration limit, boolean isOneStep) {
         this.connection = connection;
         this.limit = limit;
+        this.isOneStep = isOneStep;
         impose();
     }
 
-    /** Starts the limit of ten seconds, unless the connection has a shorter one. */
+    /** Starts the limit of ten seconds for one step, unless the connection has a shorter one. */
     public static Deadline start(Connection connection) {
-        return new Deadline(connection, OWN_STEP);
+        return new Deadline(connection, OWN_STEP, true);
     }
 
     static <T, E extends Exception> T within(Duration limit, Connection tx, Statements<T, E> statements)
             throws SQLException, E {
-        try (Deadline deadline = new Deadline(tx, limit)) {
+        try (Deadline deadline = new Deadline(tx, limit, false)) {
             return deadline.explaining(statements);
         }
+    }
+
+    /**
+     * Closes this object, and throws if it has cancelled its step. Call it after a commit: one that waits for a standby
+     * returns normally when it is cancelled, although a failover could still lose it.
+     */
+    public void confirm() throws SQLException {
+        close();
+        if (hasCancelled) {
+            throw new Passed(limit, null);
+        }
+    }
+
+    /** Gives the next step its own time. */
+    void restart() throws SQLException {
+        confirm();
+        impose();
     }
 
     /** Runs the application's work with the connection's own timeout. */
@@ -69,7 +92,7 @@ public final class Deadline implements AutoCloseable {
             return statements.run();
         } catch (SQLException e) {
             boolean isTimeout = Errors.causes(e).stream().anyMatch(SocketTimeoutException.class::isInstance);
-            throw isTimeout && beforeMs != UNCHANGED ? new Passed(limit, e) : e;
+            throw isTimeout && beforeMs != UNCHANGED && !(e instanceof Passed) ? new Passed(limit, e) : e;
         }
     }
 
@@ -83,11 +106,21 @@ public final class Deadline implements AutoCloseable {
         } catch (SQLException | UnsupportedOperationException e) {
             // The driver has no network timeout, or the connection is closed and its next statement fails anyway.
         }
+
+        if (isOneStep) {
+            cancellation = new Cancellation(connection);
+        }
     }
 
     /** Gives the connection its own timeout back. */
     @Override
     public void close() {
+        if (cancellation != null) {
+            cancellation.close();
+            hasCancelled |= cancellation.isRequested();
+            cancellation = null;
+        }
+
         try {
             if (beforeMs != UNCHANGED) {
                 connection.setNetworkTimeout(Runnable::run, beforeMs);

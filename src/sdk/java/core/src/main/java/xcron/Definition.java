@@ -80,6 +80,11 @@ public final class Definition {
         return with("/overdue_after", delay);
     }
 
+    /** Sets how long outcomes are kept, up to 365 days. That of a finished timer is the proof that it ran. */
+    public Definition history(Duration keepFor) {
+        return with("/history/for", keepFor);
+    }
+
     /** Makes each run a long job. With a {@link Receiver}, xcron notices a dead process after a minute. */
     public Definition longJob(Duration timeout) {
         return with("/callback/completion/timeout", timeout);

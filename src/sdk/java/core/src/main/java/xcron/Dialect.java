@@ -30,7 +30,8 @@ enum Dialect {
     /** Runs a statement, and returns the first value of its result, or null. */
     static String execute(Connection tx, String sql) throws SQLException {
         try (Statement statement = tx.createStatement();
-                ResultSet result = statement.execute(sql) ? statement.getResultSet() : null) {
+                ResultSet result = Cancellation.around(tx, () -> statement.execute(sql))
+                        ? statement.getResultSet() : null) {
             return result != null && result.next() ? result.getString(1) : null;
         }
     }

@@ -16,6 +16,7 @@ record JdbcDatabase(DataSource source) implements Database {
             try {
                 T result = deadline.liftedFor(work);
                 tx.commit();
+                deadline.restart();
                 restoreAutoCommit(tx, hadAutoCommit);
                 return result;
             } catch (Exception | Error e) {

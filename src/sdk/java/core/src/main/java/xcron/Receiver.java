@@ -106,7 +106,8 @@ public final class Receiver {
                 return run(handler, run, headers.containsKey("xcron-report-url") ? new Job(reports, run) : null);
             }
             String timeout = headers.getOrDefault("xcron-timeout", "");
-            var failed = Batch.run(runs, timeout, batchConcurrency, run -> run(handler, run, null).status == 200);
+            var failed = Batch.run(runs, timeout, batchConcurrency, handler instanceof Timers,
+                    run -> run(handler, run, null).status == 200);
             return new Reply(200, Json.tree(Map.of("failed", failed)).toString());
         } catch (IllegalArgumentException | DateTimeException e) {
             return reply(400, "not a callback of xcron: " + e.getMessage());

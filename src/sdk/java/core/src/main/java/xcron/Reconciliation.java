@@ -43,9 +43,7 @@ final class Reconciliation {
             Function<TimerRow, Definition> define) {
         this.database = database;
         this.table = table;
-        // The URL may depend on the calling thread, which the threads that read tasks do not share.
-        String url = tasks.url().get();
-        this.tasks = new TimerTasks(tasks.client(), () -> url, tasks.signWith());
+        this.tasks = tasks.atCurrentUrl();
         this.every = every;
         this.define = define;
     }
@@ -78,18 +76,28 @@ final class Reconciliation {
         Set<TimerRow> checked = ConcurrentHashMap.newKeySet();
         Set<TimerRow> lost = ConcurrentHashMap.newKeySet();
         List<Future<?>> checks = new ArrayList<>();
+        List<TimerRow> unconfirmed = new ArrayList<>();
         for (TimerRow timer : page) {
-            checks.add(readers.submit(() -> check(timer, checked, lost)));
+            if (timer.isUnconfirmed()) {
+                unconfirmed.add(timer);
+            } else {
+                checks.add(readers.submit(() -> check(timer, checked, lost)));
+            }
         }
+
+        // These tasks usually exist already. Creating them under the same ids takes one request, and reading them many.
+        create(unconfirmed);
+        checked.addAll(unconfirmed);
+
         for (Future<?> check : checks) {
             check.get();
         }
 
         List<TimerRow> replaced = replaceTasks(lost);
-        boolean hasProgressed = database.onPrimary(table,
-                tx -> planNextChecks(tx, checked, replaced) || !table.due(tx, beganMs).equals(page));
-        tasks.delete(replaced);
-        return hasProgressed;
+        List<TimerRow> updated = database.onPrimary(table, tx -> planNextChecks(tx, checked, replaced));
+        // A timer that has run meanwhile keeps its old task, which has the proof of that.
+        tasks.delete(replaced.stream().filter(updated::contains).toList());
+        return !updated.isEmpty() || !database.onPrimary(table, tx -> table.due(tx, beganMs)).equals(page);
     }
 
     private void check(TimerRow timer, Set<TimerRow> checked, Set<TimerRow> lost) {
@@ -117,14 +125,18 @@ final class Reconciliation {
         List<TimerRow> stored = database.transaction(tx -> table.read(tx, Table.ids(lost), ""));
         List<TimerRow> pending = stored.stream().filter(lost::contains).toList();
 
-        List<Definition> next = pending.stream().map(timer -> timer.with(timer.arms() + 1, 0)).map(define).toList();
-        tasks.create(next).forEach((key, problem) ->
-                fail(key, "xcron has refused the timer \"" + key + "\": " + problem.detail()));
+        create(pending.stream().map(timer -> timer.with(timer.arms() + 1, 0)).toList());
         return pending.stream().filter(timer -> !failedKeys.contains(timer.id())).toList();
     }
 
-    /** Updates the checked rows that are unchanged and unlocked, and returns whether there were any. */
-    private boolean planNextChecks(Connection tx, Set<TimerRow> checked, List<TimerRow> replaced) throws SQLException {
+    private void create(List<TimerRow> timers) {
+        tasks.create(timers.stream().map(define).toList()).forEach((key, problem) ->
+                fail(key, "xcron has refused the timer \"" + key + "\": " + problem.detail()));
+    }
+
+    /** Updates the checked rows that are unchanged and unlocked, and returns them as they were. */
+    private List<TimerRow> planNextChecks(Connection tx, Set<TimerRow> checked, List<TimerRow> replaced)
+            throws SQLException {
         List<TimerRow> locked = table.tryLock(tx, Table.ids(checked)).stream().filter(checked::contains).toList();
 
         List<TimerRow> updated = new ArrayList<>();
@@ -139,7 +151,7 @@ final class Reconciliation {
         }
 
         table.updateAll(tx, updated);
-        return !locked.isEmpty();
+        return locked;
     }
 
     private void fail(String key, String reason) {

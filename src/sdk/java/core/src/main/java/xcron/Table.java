@@ -91,7 +91,7 @@ final class Table<R extends Table.Row> {
     Void removeMarker(Connection tx, String id) throws SQLException {
         try (PreparedStatement statement = tx.prepareStatement("DELETE FROM " + name + " WHERE id = ?")) {
             statement.setString(1, id);
-            if (statement.executeUpdate() == 0) {
+            if (Cancellation.around(tx, statement::executeUpdate) == 0) {
                 throw new XcronException(RollbackGuard.MESSAGE, null);
             }
             return null;
@@ -184,7 +184,7 @@ final class Table<R extends Table.Row> {
                 statement.setString(names.size() + 1, row.id());
                 statement.addBatch();
             }
-            statement.executeBatch();
+            Cancellation.around(tx, statement::executeBatch);
         }
     }
 
@@ -239,7 +239,8 @@ final class Table<R extends Table.Row> {
         try (PreparedStatement statement = tx.prepareStatement(sql)) {
             bind(statement, values);
             List<T> rows = new ArrayList<>();
-            try (ResultSet result = statement.execute() ? statement.getResultSet() : null) {
+            boolean hasResult = Cancellation.around(tx, statement::execute);
+            try (ResultSet result = hasResult ? statement.getResultSet() : null) {
                 while (result != null && result.next()) {
                     rows.add(rowReader.read(result));
                 }

@@ -14,7 +14,7 @@ import java.util.Map;
  * @param token a random id that changes each time the key is scheduled; empty in a placeholder row that only locks its
  *     key, and in the marker row that replaces a timer's row while its handler runs
  * @param arms how many times the timer's task has been replaced
- * @param checkMs when {@code Timers.reconcile} next checks that the timer has a working task; 0 if xcron does not have
+ * @param checkMs when {@code Timers.reconcile} next checks that the timer has a working task; 0 if xcron may not have
  *     the task yet
  */
 record TimerRow(String id, String token, String definition, long dueMs, int arms, long checkMs) implements Table.Row {
@@ -23,7 +23,8 @@ record TimerRow(String id, String token, String definition, long dueMs, int arms
     private static final String KEY_LABEL = "xcron-key";
     /** The longest wait between two checks of a row, so that a lost task is replaced within five minutes. */
     private static final long BACKOFF_MS_MAX = Duration.ofMinutes(3).toMillis();
-    private static final List<String> OPTIONS = List.of("retry", "flow", "labels", "overdue_after");
+    private static final List<String> OPTIONS = List.of("retry", "flow", "labels", "overdue_after", "history");
+    private static final Duration HISTORY_MAX = Duration.ofDays(365);
 
     static TimerRow blank(String key) {
         // Reject trailing spaces: MySQL ignores them in comparisons, so two different keys would collide.
@@ -54,6 +55,9 @@ record TimerRow(String id, String token, String definition, long dueMs, int arms
                 || !when.has("at") && !after.matches("\\d+ms")) {
             throw new IllegalArgumentException("a timer has `at` or `after`, and optionally a body and " + OPTIONS);
         }
+        if (definition.hasNonNull("history")) {
+            checkHistory(definition);
+        }
         if (!when.has("at")) {
             definition.put("after_ms", Long.parseLong(after.replace("ms", "")));
         }
@@ -63,6 +67,20 @@ record TimerRow(String id, String token, String definition, long dueMs, int arms
             throw new IllegalArgumentException("a timer's body and options exceed " + DEFINITION_BYTES_MAX + " bytes");
         }
         return new TimerRow(blank(key).id, Texts.randomId(), definition.toString(), dueMs, 0, 0);
+    }
+
+    /** Refuses a bad history at once, because xcron's own refusal would come too late during an outage. */
+    private static void checkHistory(ObjectNode definition) {
+        String text = definition.at("/history/for").asText();
+        long historyMs = text.matches("\\d{1,18}ms") ? Long.parseLong(text.replace("ms", "")) : 0;
+
+        if (historyMs == 0 || historyMs > HISTORY_MAX.toMillis()) {
+            throw new IllegalArgumentException("a timer's history must be a positive Duration of at most 365 days");
+        }
+        if (definition.path("labels").size() >= LABELS_MAX) {
+            throw new IllegalArgumentException(
+                    "a timer with a history can have at most 7 labels, because xcron finds it through the eighth");
+        }
     }
 
     @Override
@@ -90,7 +108,23 @@ record TimerRow(String id, String token, String definition, long dueMs, int arms
 
     /** Identifies the parts of the definition that xcron validates, other than the due time. */
     String optionsDigest() {
-        return Texts.digest(parsed().retain(OPTIONS).toString());
+        ObjectNode stored = parsed();
+        stored.remove(List.of("body", "after_ms"));
+        return Texts.digest(stored.toString());
+    }
+
+    /** Whether the timer is not due yet, and {@code schedule} has left its task to the background. */
+    boolean isUnconfirmed() {
+        return checkMs == 0 && !token.isEmpty() && dueMs > System.currentTimeMillis();
+    }
+
+    boolean hasHistory() {
+        try {
+            return parsed().hasNonNull("history");
+        } catch (RuntimeException e) {
+            // A timer whose definition cannot be read has never had a task, and must still be cancellable.
+            return false;
+        }
     }
 
     String taskId() {
@@ -100,7 +134,9 @@ record TimerRow(String id, String token, String definition, long dueMs, int arms
     /** Builds the part of the timer's task that the row determines. {@link TimerTasks#define} adds the rest. */
     Definition task() {
         ObjectNode stored = parsed();
-        long afterMs = arms == 0 ? stored.path("after_ms").asLong() : dueMs - System.currentTimeMillis();
+        // Only a schedule that waits for xcron has a first task and a planned check. Others send the remaining delay.
+        boolean isAwaited = arms == 0 && checkMs != 0;
+        long afterMs = isAwaited ? stored.path("after_ms").asLong() : dueMs - System.currentTimeMillis();
         Definition when = stored.has("after_ms")
                 ? Definition.after(Duration.ofMillis(afterMs)) : Definition.at(Instant.ofEpochMilli(dueMs));
         // A task that replaces an overdue timer's task is due now, so put the original due time in its name, where

@@ -23,7 +23,7 @@ final class TimerSetup {
     private final Duration every;
     private final Lock running = new ReentrantLock();
     private final AtomicBoolean isDown = new AtomicBoolean();
-    /** Digests of the timers' options that xcron has accepted since the latest setup. */
+    /** Digests of the handlers and options that xcron has accepted since a setup or the queue last failed. */
     private final Set<String> acceptedOptions = Cache.set();
     private final Warning unreadFlow = new Warning();
     private final Warning unsetLimit = new Warning();
@@ -31,6 +31,7 @@ final class TimerSetup {
     /** The flow {@code timers-HASH}. Null until xcron has responded, and empty if xcron refuses to show the flow. */
     private volatile JsonNode flow;
     private volatile boolean isOnTestClock;
+    private volatile boolean hasReconciler;
     private volatile Integer concurrency;
     private volatile BooleanSupplier isStarted = () -> true;
     private volatile long loopDueMs;
@@ -55,8 +56,9 @@ final class TimerSetup {
         return flow == null ? fallback : flow.path("concurrency").asInt(fallback);
     }
 
-    boolean isOnTestClock() {
-        return isOnTestClock;
+    /** Whether the latest setup has put the task of {@code reconcile}, which creates lost tasks. */
+    boolean hasReconciler() {
+        return hasReconciler;
     }
 
     /** Whether {@code schedule} should only write its row, and leave the task to {@code reconcile}. */
@@ -78,6 +80,11 @@ final class TimerSetup {
 
     boolean hasAccepted(TimerRow timer) {
         return acceptedOptions.contains(timer.optionsDigest());
+    }
+
+    /** Makes the next {@code schedule} wait for xcron, so that it learns of a refusal or an outage. */
+    void forgetAccepted() {
+        acceptedOptions.clear();
     }
 
     void runFromLoop(TimerTasks tasks) {
@@ -105,6 +112,8 @@ final class TimerSetup {
         try {
             run(tasks);
         } catch (XcronException e) {
+            hasReconciler = false;
+            forgetAccepted();
             retrySoon();
             if (e.isFinal()) {
                 // No reconcile may ever create the tasks, so let schedule contact xcron and show the refusal.
@@ -117,7 +126,6 @@ final class TimerSetup {
     }
 
     private void run(TimerTasks tasks) {
-        acceptedOptions.clear();
         read(tasks);
 
         boolean mayRegister = isStarted.getAsBoolean();
@@ -126,6 +134,7 @@ final class TimerSetup {
             setLimit(tasks);
             tasks.putReconciler(every);
         }
+        hasReconciler = mayRegister && !isOnTestClock;
 
         if (mayRegister) {
             loopDueMs = System.currentTimeMillis() + 2 * every.toMillis();

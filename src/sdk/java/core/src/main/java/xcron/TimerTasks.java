@@ -18,6 +18,12 @@ record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
     private static final Map<String, String> RECONCILER_LABELS = Map.of("xcron-default-limit", "none");
     private static final Pattern PLAIN_HANDLER_NAME = Pattern.compile("[A-Za-z0-9._-]{1,40}");
 
+    /** Returns a copy for other threads, because the URL may depend on the calling thread, as with shards. */
+    TimerTasks atCurrentUrl() {
+        String current = url.get();
+        return new TimerTasks(client, () -> current, signWith);
+    }
+
     /** Builds the task of a timer whose row is in the database with this stamp, which may be empty. */
     Definition define(TimerRow timer, String stamp) {
         Definition task = timer.task().to(url.get(), signWith);

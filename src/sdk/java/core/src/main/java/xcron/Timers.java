@@ -55,7 +55,8 @@ public final class Timers implements Handler, AutoCloseable {
     private final TimerSetup setup;
     private final TaskQueue queue;
     /**
-     * Manages the timers' tasks in xcron. Null in {@link #offline} timers, as are {@link #quick} and {@link #upkeep}.
+     * Manages the timers' tasks in xcron. Null in {@link #offline} timers, as are {@link #quick}, {@link #queue}
+     * and {@link #upkeep}.
      */
     private final TimerTasks tasks;
     /** Like {@link #tasks}, but with the short timeout of a caller that holds a transaction open. */
@@ -92,7 +93,7 @@ public final class Timers implements Handler, AutoCloseable {
         stamps = new Stamps(internalTransactions, locks, () -> tasks.url().get(), options.timeout);
         callback = new TimerCallback(database, table, locks, handlers);
         setup = new TimerSetup(every);
-        queue = new TaskQueue(tasks, setup);
+        queue = tasks == null ? null : new TaskQueue(tasks, setup);
         upkeep = tasks == null ? null
                 : Background.repeat("the upkeep of timers", Duration.ofSeconds(1), this::maintain);
     }
@@ -163,6 +164,9 @@ public final class Timers implements Handler, AutoCloseable {
      * Sets or replaces the timer for the key. Takes effect only if {@code tx} commits, and works even while xcron is
      * down. In PostgreSQL, it throws if these timers' callbacks would certainly reach another database than {@code tx}.
      * Like those of {@link #cancel}, each of its statements fails after a minute at most.
+     *
+     * <p>This usually leaves the timer's task to the background. It waits for xcron, and throws if xcron refuses, for a
+     * timer that is due within three times {@code reconcileEvery}, and for the first with its handler and options.
      */
     public void schedule(Connection tx, String key, String handler, Definition when) throws SQLException {
         TimerRow unsent = TimerRow.of(key, handler, when);
@@ -178,7 +182,7 @@ public final class Timers implements Handler, AutoCloseable {
     }
 
     private Void store(Connection tx, TimerRow unsent) throws SQLException {
-        Delivery delivery = chooseDelivery(tx, unsent);
+        Delivery delivery = chooseDelivery(unsent);
         TimerRow timer = delivery == Delivery.AWAITED ? unsent.armed(0, every) : unsent;
         // Lock the row before creating the task, so that an early callback waits for this transaction to end.
         Table.Locked<TimerRow> locked = table.lock(tx, timer, StampRows.ARE_READABLE);
@@ -301,7 +305,7 @@ public final class Timers implements Handler, AutoCloseable {
         return handlers.get(name);
     }
 
-    private Delivery chooseDelivery(Connection tx, TimerRow timer) throws SQLException {
+    private Delivery chooseDelivery(TimerRow timer) {
         if (tasks == null) {
             return Delivery.LEFT_TO_RECONCILE;
         }
@@ -310,7 +314,7 @@ public final class Timers implements Handler, AutoCloseable {
         if (setup.isDown()) {
             return Delivery.LEFT_TO_RECONCILE;
         }
-        if (Dialect.of(tx) != Dialect.SQLITE || setup.isOnTestClock()) {
+        if (upkeep.isShutdown() || !setup.hasReconciler()) {
             return Delivery.AWAITED;
         }
 
@@ -321,14 +325,13 @@ public final class Timers implements Handler, AutoCloseable {
 
     /** Sends the timer's task on its way. Returns whether xcron has confirmed it. */
     private boolean deliver(TimerRow timer, String stamp, Delivery delivery) {
-        Definition task = tasks.define(timer, stamp);
         if (delivery == Delivery.QUEUED) {
-            queue.add(task);
+            queue.add(timer, stamp);
             return false;
         }
 
         try {
-            Problem problem = quick.create(List.of(task)).get(timer.id());
+            Problem problem = quick.create(List.of(tasks.define(timer, stamp))).get(timer.id());
             if (problem != null) {
                 throw new XcronException.Rejected(problem);
             }

@@ -1,12 +1,8 @@
 package xcron;
 
-import java.lang.System.Logger.Level;
 import java.sql.Connection;
-import java.sql.SQLException;
 import java.time.Duration;
 import java.util.concurrent.Future;
-import java.util.concurrent.ScheduledThreadPoolExecutor;
-import java.util.concurrent.TimeUnit;
 import java.util.function.BooleanSupplier;
 
 /**
@@ -20,14 +16,6 @@ final class Watchdog implements AutoCloseable {
     /** The time for a step, before the first test of a handler's transaction, and between two tests. */
     record Limits(Duration step, Duration firstTest, Duration betweenTests) {
         static final Limits DEFAULT = new Limits(Deadline.OWN_STEP, Duration.ofSeconds(45), Duration.ofSeconds(10));
-    }
-
-    private static final ScheduledThreadPoolExecutor ALARMS = new ScheduledThreadPoolExecutor(1, Background::outside);
-
-    static {
-        ALARMS.setRemoveOnCancelPolicy(true);
-        ALARMS.setKeepAliveTime(1, TimeUnit.MINUTES);
-        ALARMS.allowCoreThreadTimeOut(true);
     }
 
     private final Limits limits;
@@ -91,7 +79,7 @@ final class Watchdog implements AutoCloseable {
 
     private synchronized void setAlarm(int ownPhase, Duration delay, Runnable action) {
         if (ownPhase == phase) {
-            alarm = ALARMS.schedule(action, delay.toNanos(), TimeUnit.NANOSECONDS);
+            alarm = Background.alarm(delay, action);
         }
     }
 
@@ -112,14 +100,8 @@ final class Watchdog implements AutoCloseable {
 
     /** Holds the lock, so that the connection cannot return to its pool meanwhile. */
     private synchronized void abort(int handlerPhase, Connection tx) {
-        try {
-            // MariaDB's driver would send KILL with the old server's thread id to the new server, where that id may
-            // belong to another client. It would then wait for the blocked read.
-            if (handlerPhase == phase && !tx.getMetaData().getDriverName().startsWith("MariaDB")) {
-                tx.abort(Runnable::run);
-            }
-        } catch (SQLException e) {
-            Background.LOG.log(Level.WARNING, "the dead connection of a timer's handler could not be closed", e);
+        if (handlerPhase == phase) {
+            Drivers.cut(tx);
         }
     }
 }

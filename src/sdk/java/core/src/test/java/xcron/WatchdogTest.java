@@ -6,7 +6,6 @@ import static org.junit.jupiter.api.Assertions.assertTrue;
 
 import java.lang.reflect.Proxy;
 import java.sql.Connection;
-import java.sql.DatabaseMetaData;
 import java.time.Duration;
 import java.util.concurrent.Semaphore;
 import org.junit.jupiter.api.Test;
@@ -19,14 +18,12 @@ class WatchdogTest {
 
     final Semaphore freedSlots = new Semaphore(0);
     final Semaphore aborts = new Semaphore(0);
-    final DatabaseMetaData driver = (DatabaseMetaData) Proxy.newProxyInstance(getClass().getClassLoader(),
-            new Class<?>[] {DatabaseMetaData.class}, (self, method, arguments) -> "PostgreSQL JDBC Driver");
     final Connection tx = (Connection) Proxy.newProxyInstance(getClass().getClassLoader(),
             new Class<?>[] {Connection.class}, (self, method, arguments) -> {
                 if (method.getName().equals("abort")) {
                     aborts.release();
                 }
-                return driver;
+                return false;
             });
 
     @Test

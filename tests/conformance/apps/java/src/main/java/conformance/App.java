@@ -42,7 +42,12 @@ public class App {
     }
 
     public static void main(String[] arguments) {
-        String url = System.getenv("DATABASE_URL").replace("root@", "").replace("mysql:", "mariadb:");
+        String url = System.getenv("DATABASE_URL").replace("root@", "");
+        // The suite has one form of URL for MySQL and MariaDB, but each server has its own driver.
+        if (!System.getenv().getOrDefault("CONFORMANCE", "").endsWith("-mysql")) {
+            url = url.replace("mysql:", "mariadb:");
+        }
+
         SpringApplication.run(App.class, "--server.address=127.0.0.1", "--server.port=${PORT}",
                 "--spring.datasource.username=root", "--spring.datasource.url=jdbc:" + url.replace(":///", ":"),
                 "--xcron.url=${APP_URL}", "--xcron.sign-with=shop", "--xcron.secret=${WEBHOOK_SECRET}",
@@ -144,6 +149,10 @@ public class App {
         Definition timer = when.body(order.get("then"))
                 .with("/flow", order.get("flow"))
                 .with("/retry", order.get("retry"));
+        // The SDK of the previous release, with which the suite also builds this application, has no method for this.
+        if (order.get("history_ms") instanceof Number ms) {
+            timer = timer.with("/history/for", Duration.ofMillis(ms.longValue()));
+        }
         return order.get("overdue_after_ms") instanceof Integer ms ? timer.overdueAfter(Duration.ofMillis(ms)) : timer;
     }
 

@@ -1,7 +1,9 @@
 package xcron.spring;
 
 import java.sql.Connection;
+import java.sql.SQLException;
 import org.springframework.core.Ordered;
+import org.springframework.transaction.TransactionSystemException;
 import org.springframework.transaction.support.TransactionSynchronization;
 import org.springframework.transaction.support.TransactionSynchronizationManager;
 import xcron.Deadline;
@@ -40,7 +42,7 @@ final class TransactionDeadline implements AutoCloseable {
 
             @Override
             public void afterCommit() {
-                close();
+                confirmCommit();
             }
 
             @Override
@@ -48,6 +50,16 @@ final class TransactionDeadline implements AutoCloseable {
                 close();
             }
         });
+    }
+
+    private void confirmCommit() {
+        try {
+            deadline.confirm();
+        } catch (SQLException e) {
+            throw new TransactionSystemException("the commit has passed its deadline", e);
+        } finally {
+            close();
+        }
     }
 
     /** Starts the deadline after the hooks that are registered so far, for the manager's reset of the connection. */
