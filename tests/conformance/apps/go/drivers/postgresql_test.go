@@ -125,5 +125,12 @@ func TestReconcileCreatesTheTasksOfAnOutage(t *testing.T) {
 		recovered.Reconcile(t.Context())
 	}
 
-	f.expectRows("xcron_timers WHERE arms = 1", overOnePage)
+	f.expectRows("xcron_timers WHERE arms = 0 AND check_ms > due_ms", overOnePage)
+	tokens := shop.Must(f.db.Query("SELECT token FROM xcron_timers"))
+	defer tokens.Close()
+	for tokens.Next() {
+		var token string
+		expect(t, tokens.Scan(&token), nil)
+		shop.Must(f.node.Client.GetTask(t.Context(), "timer-"+token+"-0"))
+	}
 }
