@@ -44,7 +44,10 @@ public class App {
     public static void main(String[] arguments) {
         String url = System.getenv("DATABASE_URL").replace("root@", "");
         // The suite has one form of URL for MySQL and MariaDB, but each server has its own driver.
-        if (!System.getenv().getOrDefault("CONFORMANCE", "").endsWith("-mysql")) {
+        if (System.getenv().getOrDefault("CONFORMANCE", "").endsWith("-mysql")) {
+            // The suite's proxies read the statements.
+            url += "?sslMode=DISABLED";
+        } else {
             url = url.replace("mysql:", "mariadb:");
         }
 
