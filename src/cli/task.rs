@@ -106,7 +106,7 @@ enum Command {
     History(History),
     /// Print the output of a task's running job, or of a past run
     Logs(logs::Logs),
-    /// List the days, weeks or months of a task with --period
+    /// List the hours, days, weeks or months of a task with --period
     Periods(periods::Periods),
     /// List the ledgers of tasks that were deleted or lost --period
     Ledgers {

@@ -81,7 +81,10 @@ pub(super) fn period_label(text: &str) -> Result<String, &'static str> {
     let label = Unit::ALL
         .into_iter()
         .find_map(|unit| Some(unit.label(unit.parse(text).ok()?)));
-    label.ok_or("must be a date such as 2027-03-02, a week such as 2027-W09, or a month such as 2027-03")
+    label.ok_or(
+        "must be a date such as 2027-03-02, a week such as 2027-W09, a month such as 2027-03, or an hour with Z or its \
+         offset, such as 2027-03-02T13Z or 2027-03-02T14+01:00",
+    )
 }
 
 /// Returns a warning for each time flag whose value is read as Unix time but looks like a date without separators, such

@@ -15,6 +15,7 @@ use placeholder::{Name, Piece, Placeholder, Values, has_known_name, pieces};
 use crate::features::periods::dates::period_of_run;
 use crate::form::error::DefinitionError;
 use crate::task::{BodyForm, Callback, Definition, FireKey, Overlap, Task, TaskState};
+use xcron_schedule::period::Unit;
 use xcron_schedule::{CalendarVersion, LocalClock, Shift, steps};
 use xcron_types::json::{Fault, Invalid};
 use xcron_types::limits::{PLACEHOLDERS_MAX, SCHEDULE_STEPS_MAX};
@@ -184,14 +185,7 @@ pub(crate) struct YearMixUp {
 /// Whether the strftime format of some placeholder makes the mistake `mix_up`.
 pub(crate) fn has_year_mix_up(callback: &Callback, mix_up: &YearMixUp) -> bool {
     uses(callback, |placeholder| {
-        let directives = placeholder
-            .format
-            .unwrap_or_default()
-            .split("%%")
-            .flat_map(|part| part.split('%').skip(1));
-        // Flags and a width may precede the letter, as in `%-V`.
-        let letters = directives.filter_map(|directive| directive.chars().find(char::is_ascii_alphabetic));
-        let has = |any: &str| letters.clone().any(|letter| any.contains(letter));
+        let has = |letters| placeholder.has_directive(letters);
         has(mix_up.wrong_year) && has(mix_up.field) && !has(mix_up.right_year)
     })
 }
@@ -246,8 +240,32 @@ fn check_texts(definition: &Definition, allows_unknown: bool) -> Result<(), Defi
 
     match checker.first_error {
         Some(error) => Err(error),
-        None => Ok(()),
+        None => Ok(check_hours_differ(definition)?),
     }
+}
+
+/// Refuses a callback that names its hour only by the local time, in a zone whose clocks go back. Its receiver could not
+/// tell the repeated hour from the first one.
+fn check_hours_differ(definition: &Definition) -> Result<(), Invalid> {
+    let has_hours = definition.period.as_ref().is_some_and(|rule| rule.unit == Unit::Hour);
+    if !has_hours || !timezone_or_utc(definition).changes_regularly() {
+        return Ok(());
+    }
+
+    let callback = &definition.callback;
+    let has_local_hour = uses(callback, |placeholder| {
+        placeholder.is_period_bound() && placeholder.has_directive("HIklRTXcr")
+    });
+    let has_unique_name = uses(callback, |placeholder| {
+        let has_offset = placeholder.format.is_none() || placeholder.has_directive("zZs");
+        placeholder.name == Name::Period || (placeholder.is_period_bound() && has_offset)
+    });
+
+    if has_local_hour && !has_unique_name {
+        let message = "`callback` would give two hours the same name when clocks go back: add %z to the format of period_start or period_end, or send {{period}} too";
+        return Err(Invalid::new(Fault::BadTemplate, message));
+    }
+    Ok(())
 }
 
 /// Checks the placeholders in the texts of one task's callback.

@@ -1,5 +1,5 @@
 //! The periods section of a task's page: the unfinished periods, and a month's grid for the task and for the tasks
-//! connected to it through `needs` (its pipeline).
+//! connected to it through `needs` (its pipeline). In a grid, a day of an hourly task shows its most urgent hour.
 
 use futures_util::future::try_join_all;
 use jiff::civil::Date;
@@ -8,6 +8,7 @@ use jiff::{Span, ToSpan};
 use crate::arg::Arg;
 use crate::error::PageError;
 use crate::status::Badge;
+use crate::times::{Times, zone_of};
 use crate::visit::Visit;
 use xcron_types::periods::{PeriodList, PeriodQuery, PeriodState, PeriodStatus};
 use xcron_types::v1::{PeriodUnit, TaskInfo};
@@ -16,12 +17,16 @@ use xcron_types::v1::{PeriodUnit, TaskInfo};
 const TASKS_FETCHED_MAX: usize = 250;
 const CONNECTED_TASKS_MAX: usize = 16;
 pub(crate) const UNCLOSED_ROWS: usize = 10;
+/// The hours of a month in which clocks go back, by up to two hours.
+const HOURS_PER_MONTH_MAX: usize = 31 * 24 + 2;
 
 pub(crate) struct Periods {
     /// The task's unfinished periods: failed and missed ones before the others, and oldest first within each.
     pub(crate) unclosed: Vec<PeriodStatus>,
     /// The first day of the month that is shown.
     pub(crate) month: Date,
+    /// The day whose hours are listed, if the task's periods are hours.
+    pub(crate) day: Date,
     /// One row for the page's task and for each task connected to it through `needs`, with each task after those that
     /// it needs.
     pub(crate) rows: Vec<PeriodRow>,
@@ -32,6 +37,10 @@ pub(crate) struct PeriodRow {
     unit: PeriodUnit,
     /// The task's latest periods up to the end of the displayed month, newest first.
     pub(crate) list: PeriodList,
+    /// Formats times in the task's zone.
+    pub(crate) times: Times,
+    /// The local date of each period in `list`. Empty unless the periods are hours.
+    hour_dates: Vec<Option<Date>>,
 }
 
 impl Periods {
@@ -40,9 +49,15 @@ impl Periods {
         let unclosed = read_unclosed_by_urgency(visit, &task.id).await?;
         let most_urgent = unclosed.first();
 
-        let month = month_to_show(visit, most_urgent);
+        let day = day_to_show(visit, task, most_urgent);
+        let month = day.first_of_month();
         let rows = read_grid_rows(visit, task, month).await?;
-        Ok(Self { unclosed, month, rows })
+        Ok(Self {
+            unclosed,
+            month,
+            day,
+            rows,
+        })
     }
 
     pub(crate) fn first_day_after_months(&self, months: i8) -> Date {
@@ -67,12 +82,37 @@ impl Periods {
 }
 
 impl PeriodRow {
-    async fn read(visit: &Visit, task: String, unit: PeriodUnit, month: Date) -> Result<Self, PageError> {
+    async fn read(visit: &Visit, task: TaskInfo, unit: PeriodUnit, month: Date) -> Result<Self, PageError> {
+        let is_hourly = unit == PeriodUnit::Hour;
+
         // Periods are listed newest first, and a date serves as the token of the page that begins there.
         let last_day = month.last_of_month().to_string();
-        let request = visit.in_namespace(visit.api.list_periods(&task, &PeriodQuery::default()));
-        let list = request.page_size(31).page_token(&last_day).await?;
-        Ok(Self { task, unit, list })
+        let request = visit.in_namespace(visit.api.list_periods(&task.id, &PeriodQuery::default()));
+        let page_size = if is_hourly { HOURS_PER_MONTH_MAX } else { 31 };
+        let list = request.page_size(page_size).page_token(&last_day).await?;
+
+        let times = task_times(visit, &task);
+        let hours = list.periods.iter().filter(|_| is_hourly);
+        let hour_dates = hours.map(|hour| start_date(hour, &times)).collect();
+        Ok(Self {
+            task: task.id,
+            unit,
+            list,
+            times,
+            hour_dates,
+        })
+    }
+
+    pub(crate) fn is_hourly(&self) -> bool {
+        self.unit == PeriodUnit::Hour
+    }
+
+    /// The hours that begin on `date`, oldest first.
+    pub(crate) fn hours_on(&self, date: impl Arg<Date>) -> Vec<&PeriodStatus> {
+        let date = Some(date.value());
+        let hours = self.list.periods.iter().zip(&self.hour_dates);
+        let on_date = hours.filter(|(_, start_date)| **start_date == date);
+        on_date.map(|(hour, _)| hour).rev().collect()
     }
 
     pub(crate) fn is_daily(&self) -> bool {
@@ -89,28 +129,60 @@ impl PeriodRow {
     }
 
     pub(crate) fn on(&self, date: impl Arg<Date>) -> Option<&PeriodStatus> {
+        if self.is_hourly() {
+            return self.hours_on(date).into_iter().min_by_key(|hour| urgency_rank(hour));
+        }
+
         let label = self.label(date.value());
         self.list.periods.iter().find(|period| period.period == label)
     }
 }
 
-/// Returns the first day of the month that the grid shows. That is the month in the URL, as in `?month=2027-03`, or
-/// else the month of the `most_urgent` period, or else yesterday's month.
-fn month_to_show(visit: &Visit, most_urgent: Option<&PeriodStatus>) -> Date {
-    let label_in_url = visit.fields.given("month");
-    let most_urgent_label = most_urgent.map(|status| status.period.as_str());
-    let selected_date = label_in_url.or(most_urgent_label).and_then(date_of_label);
+/// Orders the hours of a day: the lowest rank represents it.
+fn urgency_rank(period: &PeriodStatus) -> u8 {
+    match period.state {
+        PeriodState::Failed => 0,
+        PeriodState::Missed => 1,
+        PeriodState::Running => 2,
+        PeriodState::Waiting | PeriodState::Unknown => 3,
+        PeriodState::Resolved => 4,
+        PeriodState::Succeeded => 5,
+    }
+}
 
-    let yesterday = visit.times.today().saturating_sub(1.day());
-    selected_date.unwrap_or(yesterday).first_of_month()
+/// A formatter for the task's own zone, whatever the viewer prefers, because that zone defines the task's periods.
+fn task_times(visit: &Visit, task: &TaskInfo) -> Times {
+    visit.times.in_zone(zone_of(&task.definition.schedule))
+}
+
+fn start_date(period: &PeriodStatus, times: &Times) -> Option<Date> {
+    Some(times.zoned(period.start?).date())
+}
+
+/// Returns a day of the month that the grid shows. That is the one in the URL, as in `?month=2027-03` or
+/// `?month=2027-03-02`, or else that of the `most_urgent` period, or else that of the previous day or hour.
+fn day_to_show(visit: &Visit, task: &TaskInfo, most_urgent: Option<&PeriodStatus>) -> Date {
+    if let Some(date) = visit.fields.given("month").and_then(date_of_label) {
+        return date;
+    }
+
+    let unit = task.definition.period.as_ref().map(|period| period.unit);
+    if unit == Some(PeriodUnit::Hour) {
+        let times = task_times(visit, task);
+        let urgent_date = most_urgent.and_then(|hour| start_date(hour, &times));
+        return urgent_date.unwrap_or_else(|| times.zoned(times.ago(3_600_000)).date());
+    }
+
+    let urgent_date = most_urgent.and_then(|period| date_of_label(&period.period));
+    urgent_date.unwrap_or_else(|| visit.times.today().saturating_sub(1.day()))
 }
 
 /// Loads the grid's rows for `month`: one for `task`, and one for each task that is connected to it by dependencies.
 async fn read_grid_rows(visit: &Visit, task: &TaskInfo, month: Date) -> Result<Vec<PeriodRow>, PageError> {
     let mut reads = Vec::new();
     for row_task in connected_tasks(visit, task).await? {
-        if let Some(period_settings) = row_task.definition.period {
-            reads.push(PeriodRow::read(visit, row_task.id, period_settings.unit, month));
+        if let Some(unit) = row_task.definition.period.as_ref().map(|period| period.unit) {
+            reads.push(PeriodRow::read(visit, row_task, unit, month));
         }
     }
     try_join_all(reads).await

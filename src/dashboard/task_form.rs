@@ -136,13 +136,14 @@ fn period_field(visit: &Visit) -> Field {
     Field::new("period", Kind::Choice, visit.t("Run once for each"))
         .json_path("period.unit")
         .unset_option(visit.t("Due time"))
+        .option("hour", visit.t("Hour"))
         .option("day", visit.t("Day"))
         .option("business_day", visit.t("Business day"))
         .option("week", visit.t("Week"))
         .option("month", visit.t("Month"))
         .promises(Promises {
             if_unset: visit.t("An edit or an outage can repeat or drop a day. For daily work, choose Day."),
-            if_set: visit.t("No edit or outage repeats or drops a day, week or month."),
+            if_set: visit.t("No edit or outage repeats or drops a period."),
         })
         .only_if_selected(REPEATING_EXCEPT_FIXED_DELAY)
 }

@@ -1,5 +1,5 @@
-//! Types for periods: the days, weeks or months that a task processes once each. Covers the task fields `needs` and
-//! `ledger`, and the requests that list, run and resolve periods.
+//! Types for periods: the hours, days, weeks or months that a task processes once each. Covers the task fields `needs`
+//! and `ledger`, and the requests that list, run and resolve periods.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

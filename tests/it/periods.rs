@@ -8,6 +8,7 @@ use crate::failures::{Setup, daily};
 use crate::harness::node::Place;
 
 mod deploys;
+mod hours;
 mod nodes;
 mod retries;
 

@@ -8,6 +8,7 @@ use futures_util::TryStreamExt;
 use crate::apply::manifest::{Body, Item};
 use crate::apply::needs::parents_if_has_period;
 use crate::apply::planner::{Action, Plan};
+use crate::values::period_label;
 use xcron_client::{Client, Error};
 use xcron_types::json::RawJson;
 use xcron_types::json::merge::canonical;
@@ -200,7 +201,7 @@ async fn objection_from_deleted_tasks(
     new: &TaskSpec,
     ledger_cache: &mut LedgerCache,
 ) -> Result<Option<String>, Error> {
-    let Some(first) = new.period.as_ref().and_then(|period| period.first.as_ref()) else {
+    let Some(first) = &stated_first_period(new) else {
         return Ok(None);
     };
 
@@ -297,12 +298,17 @@ async fn fetch_first_period(client: &Client, id: &str, task: &TaskSpec) -> Resul
     without_needs.needs = None;
 
     let Some(periods) = preview_periods(client, id, &without_needs).await? else {
-        return Ok(without_needs.period.and_then(|period| period.first));
+        return Ok(stated_first_period(task));
     };
 
     // The task would catch up on some past periods, and then go on with its next one. Labels sort by date.
     let past_periods = periods.would_run.into_iter();
     Ok(past_periods.chain([periods.next]).min())
+}
+
+/// The task's `period.first` as a node spells it, so that it can be compared with other labels.
+fn stated_first_period(task: &TaskSpec) -> Option<String> {
+    period_label(task.period.as_ref()?.first.as_ref()?).ok()
 }
 
 /// Asks the node, by a dry run, which periods a new task would run. Returns `None` if the node cannot tell.

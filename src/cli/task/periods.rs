@@ -1,5 +1,5 @@
-//! `xcron task periods`, and the flags that define and run periods. A period is the day, week or month that a run
-//! processes.
+//! `xcron task periods`, and the flags that define and run periods. A period is the hour, day, week or month that a
+//! run processes.
 
 use crate::online::Api;
 use crate::output::Show;
@@ -9,6 +9,7 @@ use crate::task::ids::validate_task_id;
 use crate::task::paging::Items;
 use crate::task::schedule::look_up_zone;
 use crate::values::period_label;
+use xcron_schedule::period::Unit;
 use xcron_types::json::{Duration, Patch};
 use xcron_types::language::Language;
 use xcron_types::ledgers::RetiredLedger;
@@ -17,16 +18,16 @@ use xcron_types::v1::{NeedsPatch, PeriodPolicyPatch, PeriodUnit};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct PeriodFlags {
-    /// Run once for each `day`, `business_day`, `week` or `month`; the schedule only says when
+    /// Run once for each `hour`, `day`, `business_day`, `week` or `month`
     #[arg(long, value_name = "UNIT", value_parser = |unit: &str| unit.replace('-', "_").parse::<PeriodUnit>())]
     period: Option<PeriodUnit>,
     /// Which period a due time is for: -1 (the default) is the previous one, and 0 the current one
     #[arg(long, value_name = "OFFSET", allow_negative_numbers = true)]
     period_offset: Option<i32>,
-    /// First period that is owed, such as 2027-03-02, 2027-W09 or 2027-03
+    /// First period that is owed, such as 2027-03-02, 2027-W09, 2027-03 or 2027-03-02T13Z
     #[arg(long, value_name = "LABEL", value_parser = period_label)]
     first_period: Option<String>,
-    /// How many periods one due time may start; older ones are missed [default: 31]
+    /// How many periods one due time may start; older ones are missed [default: 31, or 744 hours]
     #[arg(long, value_name = "COUNT")]
     catch_up: Option<u16>,
     /// Make each period wait until all earlier ones are closed
@@ -118,6 +119,19 @@ const PERIODS: Table<PeriodStatus> = Table {
     if_empty: "no periods: 'xcron task explain' shows the next run",
 };
 
+/// Like [`PERIODS`], with each hour's start, because its label is in UTC.
+const HOURS: Table<PeriodStatus> = Table {
+    columns: &[
+        Column::id("period", |period| period.period.clone()),
+        Column::time("start", |period: &PeriodStatus| optional(period.start)),
+        Column::text("state", |period| period.state.to_string()),
+        Column::lines("details", |period, times| vec![details(period, times)]),
+        Column::time("ended", |period: &PeriodStatus| optional(period.ended_at)).wide(),
+        Column::id("webhook-id", |period: &PeriodStatus| optional(period.fire_id.as_ref())).wide(),
+    ],
+    ..PERIODS
+};
+
 /// Explains on one line why a period (the day, week or month that a run processes) is in its state.
 pub(super) fn details(period: &PeriodStatus, times: &Times) -> String {
     let mut parts = Vec::new();
@@ -159,7 +173,9 @@ impl Periods {
         for row in &mut periods.rows {
             row.zone.clone_from(&zone);
         }
-        periods.print(show, &PERIODS)?;
+        let newest = periods.rows.first();
+        let has_hours = newest.is_some_and(|row| Unit::Hour.parse(&row.value.period).is_ok());
+        periods.print(show, if has_hours { &HOURS } else { &PERIODS })?;
 
         let open_listed = periods.rows.iter().filter(|row| row.value.is_open()).count();
         let unlisted = open_total.saturating_sub(open_listed as u64);

@@ -17,7 +17,7 @@ use xcron_core::features::calendars::{CalendarCopy, CalendarId};
 use xcron_core::features::periods::form::{retired_calendar_key, show_retired};
 use xcron_core::features::periods::ledger::Unmet;
 use xcron_core::features::periods::list::{list_periods, list_retired};
-use xcron_core::features::periods::needs::{Ancestors, ParentQuery, sibling};
+use xcron_core::features::periods::needs::{Ancestors, DateQuery, ParentQuery, sibling};
 use xcron_core::intent::{Intent, Rejection, Request};
 use xcron_core::secondary_index::{self, Facet};
 use xcron_core::stored::{decode_state, encode_state};
@@ -29,7 +29,7 @@ use xcron_types::ledgers::RetiredLedger;
 use xcron_types::periods::{PeriodList, PeriodQuery};
 
 /// Maximum number of retired ledgers (period records kept after a task was deleted or lost its `period`) in one reply.
-/// Each takes up to 40 KB.
+/// Each takes up to 40 KB, or 9 KB for each year of hours.
 const LEDGERS_AT_ONCE: usize = 32;
 /// A page of retired ledgers is complete once it has this many, even if the client has asked for more.
 const LEDGERS_PER_PAGE: usize = 4 * LEDGERS_AT_ONCE;
@@ -41,10 +41,11 @@ requests! { |replicas, group|
         to: (Route::Linearizable, id.key()),
         serve: read_periods(group, id, query, replicas.0.clock.wall_ms())?,
     }
-    AskParent(question: ParentQuery) -> Option<Unmet> {
+    /// Like [`AskParent`], while some node may not know that request.
+    AskParentByDate(question: DateQuery) -> Option<Unmet> {
         wire: ([30, 1], [22, 1]),
         to: (Route::Linearizable, question.parent),
-        serve: answer_as_parent(group.store(), question)?,
+        serve: answer_as_parent(group.store(), &question.in_any_zone())?,
     }
     /// The encoded state of a task, even if the task is deleted.
     ReadState(id: TaskId) -> Option<Vec<u8>> {
@@ -58,6 +59,11 @@ requests! { |replicas, group|
         wire: ([30, 3], [22, 3]),
         to: (Route::Linearizable, id),
         serve: read_retired(group.store(), *label, from, LEDGERS_AT_ONCE.min(*limit))?,
+    }
+    AskParent(question: ParentQuery) -> Option<Unmet> {
+        wire: ([30, 4], [22, 4]),
+        to: (Route::Linearizable, question.parent),
+        serve: answer_as_parent(group.store(), question)?,
     }
 }
 
@@ -167,9 +173,14 @@ fn parents_defined_by(writes: &[Request]) -> ParentCache {
     cache
 }
 
+/// Whether [`Router::check_periods_of_all`] may refuse this write.
+pub(super) fn must_check_periods(request: &Request) -> bool {
+    request.intent.has_hours() || must_check_parents(request)
+}
+
 /// Whether a write names parent tasks that must be validated. Imports are exempt, because an export may list a child
 /// before its parent.
-pub(super) fn must_check_parents(request: &Request) -> bool {
+fn must_check_parents(request: &Request) -> bool {
     if let Intent::Create(new) | Intent::Put(new, _) = request.intent.bare()
         && let Some(rule) = &new.period
         && rule.is_imported()
@@ -253,18 +264,25 @@ impl Router {
     /// succeeded or was marked as resolved. Returns `Some(None)` if it has, `Some(Some(_))` with the obstacle if it has
     /// not, and `None` if its group does not respond.
     pub fn ask_parent(&self, question: ParentQuery) -> BoxFuture<'_, Option<Option<Unmet>>> {
-        Box::pin(async { self.call(AskParent(question)).await.ok() })
+        Box::pin(async move {
+            match question.dates_only() {
+                Some(dates) if !self.is_cluster_upgraded() => self.call(AskParentByDate(dates)).await.ok(),
+                _ => self.call(AskParent(question)).await.ok(),
+            }
+        })
     }
 
     /// Validates the parent tasks that each of `writes` names, and returns one result per write. A parent may be
-    /// created by another write of the same batch.
-    pub(super) async fn check_parents_of_all(&self, writes: &[Request]) -> Vec<CallResult<()>> {
+    /// created by another write of the same batch. Also refuses hours while a leader may be unable to decode them.
+    pub(super) async fn check_periods_of_all(&self, writes: &[Request]) -> Vec<CallResult<()>> {
         // All checks share one cache, so that no ancestor is read twice.
         let mut known_parents = parents_defined_by(writes);
 
         let mut results = Vec::new();
         for write in writes {
-            let result = if must_check_parents(write) {
+            let result = if write.intent.has_hours() && !self.is_cluster_upgraded() {
+                Err(Failed::Rejected(Rejection::NotUpgraded))
+            } else if must_check_parents(write) {
                 self.check_parents(write, &mut known_parents).await
             } else {
                 Ok(())

@@ -9,7 +9,7 @@ use crate::router::details::requests::{ReadBindingLimit, ReadDeletion, ReadUnrea
 use crate::router::details::{DeletedAt, History};
 use crate::router::fires::Fires;
 use crate::router::pages::Rows;
-use crate::router::periods::must_check_parents;
+use crate::router::periods::must_check_periods;
 use crate::router::reads::{self, ListNamespaceTasks};
 use crate::router::rpc::GroupRequest;
 use crate::router::selection::TaskPageQuery;
@@ -56,7 +56,7 @@ impl Tasks for Router {
         }
 
         Box::pin(async move {
-            if must_check_parents(&request) {
+            if must_check_periods(&request) {
                 Box::pin(self.check_needs(&request)).await?;
             }
 
@@ -78,7 +78,7 @@ impl Tasks for Router {
     /// The rare steps are boxed, so that the future of an ordinary batch stays small.
     fn write_all<'r>(&'r self, requests: &'r [Request]) -> BoxFuture<'r, Vec<CallResult<Written>>> {
         Box::pin(async move {
-            let mut results = if requests.iter().any(must_check_parents) {
+            let mut results = if requests.iter().any(must_check_periods) {
                 Box::pin(self.route_writes_with_valid_parents(requests)).await
             } else {
                 // `route_writes` skips each write that has an error at its index in this list. So an empty list sends
@@ -214,7 +214,7 @@ impl Tasks for Router {
     }
 
     fn check_needs<'r>(&'r self, request: &'r Request) -> BoxFuture<'r, CallResult<()>> {
-        Box::pin(async { self.check_parents_of_all(slice::from_ref(request)).await.remove(0) })
+        Box::pin(async { self.check_periods_of_all(slice::from_ref(request)).await.remove(0) })
     }
 
     fn group_count(&self) -> u16 {
@@ -240,7 +240,7 @@ impl Tasks for Router {
 
 impl Router {
     /// Whether every node runs this release. Gossip may not know of a node that is down, so a group must confirm it.
-    fn is_cluster_upgraded(&self) -> bool {
+    pub(super) fn is_cluster_upgraded(&self) -> bool {
         match self.groups().with_tasks().next() {
             Some(group) => is_upgraded(group.store().as_ref()) == Ok(true),
             None => self.0.hints.release() >= RELEASE,
@@ -250,7 +250,7 @@ impl Router {
     /// Validates the parent tasks of each write, and sends the writes that pass to their Raft groups. Returns one
     /// result per write, which is the validation's error for a write that has not passed.
     async fn route_writes_with_valid_parents(&self, requests: &[Request]) -> Vec<CallResult<Written>> {
-        let validation_results = self.check_parents_of_all(requests).await;
+        let validation_results = self.check_periods_of_all(requests).await;
         self.route_writes(requests, &validation_results).await
     }
 

@@ -3,16 +3,15 @@
 use crate::features::periods::dates::Dates;
 use crate::features::periods::ledger::Mark;
 use crate::features::periods::list::waits;
-use crate::features::periods::notes::clock_of;
 use crate::task::{TaskState, TaskView};
+use xcron_schedule::Timetable;
 use xcron_schedule::period::Unit;
-use xcron_schedule::{Day, Timetable};
 use xcron_types::language::Language;
 
 const WAITS_SHOWN: usize = 3;
-/// Maximum number of days to search for due times that open a period (make a new day, week or month ready to run). More
-/// than a year, because `period.first` may be a year ahead.
-const DAYS_SEARCHED: usize = 2 * 366;
+/// Maximum number of due times to search for those that open a period (make it ready to run). Each is on another day,
+/// or in another hour if the periods are hours.
+const DUES_SEARCHED: usize = 1_000;
 
 /// Returns the upcoming due times at which a task with `period` starts on a new day, week or month. At its other due
 /// times, it sends nothing. `None` for a task without `period`.
@@ -22,8 +21,7 @@ pub fn opening_dues(view: &TaskView, timetable: &Timetable) -> Option<impl Itera
     // The ledger records the state of each period. A period is opened when a run is created for it.
     let ledger = view.state.ledger.as_deref()?;
 
-    // All runs of one day belong to the same period, so only the first of them can open it.
-    let runs = first_run_of_each_day(view, timetable)?.take(DAYS_SEARCHED);
+    let runs = runs_that_may_open(view, timetable, ledger.next)?.take(DUES_SEARCHED);
 
     // Periods are numbered consecutively. `ledger.next` is the next one to come due.
     let mut next_period = ledger.next;
@@ -44,11 +42,20 @@ struct UpcomingRun {
     period: u32,
 }
 
-/// Lists the task's next run, and then its first run on each later day that has one. `None` for a task without
-/// `period`, or if its schedule or time zone cannot be evaluated.
-fn first_run_of_each_day(view: &TaskView, timetable: &Timetable) -> Option<impl Iterator<Item = UpcomingRun>> {
+/// Lists the task's next run, and then its first run on each later day that has one, or in each hour if the periods are
+/// hours. `None` for a task without `period`, or if its schedule or time zone cannot be evaluated.
+fn runs_that_may_open(
+    view: &TaskView,
+    timetable: &Timetable,
+    next_period: u32,
+) -> Option<impl Iterator<Item = UpcomingRun>> {
     let period_dates = Dates::of(&view.task)?;
-    let timezone = clock_of(&view.task.definition)?;
+
+    // `period.first` may be a year ahead, which is too many hours to search.
+    let search_after_ms = match period_dates.rule.unit {
+        Unit::Hour => period_dates.start_ms(next_period).saturating_sub(1),
+        _ => 0,
+    };
 
     let mut next_due_ms = view.state.next_due_ms;
     Some(std::iter::from_fn(move || {
@@ -59,10 +66,8 @@ fn first_run_of_each_day(view: &TaskView, timetable: &Timetable) -> Option<impl 
         let scheduled_ms = regular_due_ms(timetable, &view.state, due_ms);
         let period = period_dates.period_at(scheduled_ms);
 
-        // Skip the day's other runs. The day ends 1 ms before the next one starts.
-        let Day(day_number) = timezone.day(scheduled_ms);
-        let end_of_day_ms = period_dates.start_ms(Day(day_number + 1)) - 1;
-        next_due_ms = timetable.next_after(end_of_day_ms);
+        let same_period_until_ms = period_dates.same_period_until_ms(scheduled_ms);
+        next_due_ms = timetable.next_after(same_period_until_ms.max(search_after_ms));
 
         Some(UpcomingRun { due_ms, period })
     }))
@@ -86,6 +91,7 @@ pub(super) fn explain(view: &TaskView, now_ms: u64, language: Language) -> Vec<S
     };
 
     let mut sentences = vec![match rule.unit {
+        Unit::Hour => language.t("It runs once for each hour."),
         Unit::Day => language.t("It runs once for each day."),
         Unit::BusinessDay => language.t("It runs once for each business day."),
         Unit::Week => language.t("It runs once for each week."),

@@ -1,4 +1,4 @@
-//! Periods: a task with `period` runs once for each day, week or month, whatever happens to its schedule
+//! Periods: a task with `period` runs once for each hour, day, week or month, whatever happens to its schedule
 //! (doc/design/schedules.md#periods).
 //!
 //! The task's *ledger* records the state of each period. A due time sends no request itself: it *opens* every period up

@@ -136,6 +136,21 @@ impl<'t> Placeholder<'t> {
         Ok(Self { name, shifts, format })
     }
 
+    pub(super) fn is_period_bound(&self) -> bool {
+        matches!(self.name, Name::PeriodStart | Name::PeriodEnd)
+    }
+
+    /// Whether the format has a strftime directive with one of these `letters`.
+    pub(super) fn has_directive(&self, letters: &str) -> bool {
+        let format = self.format.unwrap_or_default();
+        let directives = format.split("%%").flat_map(|part| part.split('%').skip(1));
+
+        // Flags and a width may precede the letter, as in `%-V`.
+        directives
+            .filter_map(|directive| directive.chars().find(char::is_ascii_alphabetic))
+            .any(|letter| letters.contains(letter))
+    }
+
     /// The unescaped text that replaces this placeholder in one run. An error is a phrase for a message to the user,
     /// such as "must not produce a control character".
     pub(super) fn value(&self, values: &Values<'_>) -> Result<String, String> {

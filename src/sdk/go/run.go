@@ -24,7 +24,7 @@ type Run struct {
 	Due       time.Time
 	// Attempt counts from 1.
 	Attempt int
-	// Period is the day, week or month to process, such as "2027-03-02", if the task has a period.
+	// Period is the hour, day, week or month to process, such as "2027-03-02", if the task has a period.
 	Period string
 	// Generation is a fencing token, which rises when another node takes over the task.
 	Generation int64

@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::json::{Duration, Timestamp, is_default};
 
-/// Makes each period wait for other tasks, until all their periods that share a date with it have succeeded or been
-/// resolved. For example, a month waits for all its days.
+/// Makes each period wait for other tasks, until all their periods that overlap it have succeeded or been resolved.
+/// For example, a month waits for all its days, and a day for all its hours.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Needs {

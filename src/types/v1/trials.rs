@@ -58,7 +58,7 @@ pub struct TestCallRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(pattern(ID_PATTERN))]
     pub flow: Option<String>,
-    /// Runs the task once for each day, business day, week or month.
+    /// Runs the task once for each hour, day, business day, week or month.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub period: Option<PeriodPolicy>,
 }

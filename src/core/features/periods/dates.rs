@@ -108,7 +108,7 @@ impl<'t> Dates<'t> {
             return self.period_after_last_due_date(ledger.next);
         };
 
-        let period_of_end_at = ledger.unit.index(self.clock.day(end_at_ms));
+        let period_of_end_at = self.period_containing(end_at_ms);
         if runs_out_by_itself(timetable) {
             period_of_end_at.min(self.period_after_last_due_date(ledger.next))
         } else {
@@ -171,9 +171,12 @@ impl<'t> Dates<'t> {
     /// The run looks back by `periods_back` periods. For example, with business days and one period back, Monday's run
     /// processes Friday.
     fn period_at_as_of(&self, due_ms: u64, calendar_ms: u64) -> u32 {
-        let date = self.original_due_date(due_ms);
         let PeriodRule { unit, periods_back, .. } = *self.rule;
+        if unit == Unit::Hour {
+            return self.period_containing(due_ms).saturating_sub(periods_back.into());
+        }
 
+        let date = self.original_due_date(due_ms);
         match self.business_calendar {
             Some(calendar) => unit.index(business_days_back(calendar, calendar_ms, date, periods_back)),
             None => unit.index(date).saturating_sub(periods_back.into()),
@@ -231,9 +234,9 @@ impl<'t> Dates<'t> {
     /// of the schedule finds none.
     pub(crate) fn scheduled_due_ms(&self, index: u32) -> Option<u64> {
         let table = self.timetable.as_ref()?;
-        let from_ms = self.start_ms(self.rule.unit.first_day(index + u32::from(self.rule.periods_back)));
-        let next_day = |due_ms: &u64| table.next_after(self.start_ms(Day(self.clock.day(*due_ms).0 + 1)) - 1);
-        std::iter::successors(table.next_after(from_ms.saturating_sub(1)), next_day)
+        let from_ms = self.start_ms(index + u32::from(self.rule.periods_back));
+        let next_candidate = |due_ms: &u64| table.next_after(self.same_period_until_ms(*due_ms));
+        std::iter::successors(table.next_after(from_ms.saturating_sub(1)), next_candidate)
             .take(DUES_SEARCHED)
             .find(|due_ms| self.period_at(*due_ms) >= index)
     }
@@ -244,12 +247,29 @@ impl<'t> Dates<'t> {
         steps::quickly(|| self.scheduled_due_ms(index)).flatten()
     }
 
-    pub fn start_ms(&self, day: Day) -> u64 {
-        self.clock.instant_ms(day.0.max(0).unsigned_abs() * 86_400_000)
+    /// The last millisecond up to which later due times are sure to process the same period as `due_ms`: that of its
+    /// day, or of its hour if the periods are hours.
+    pub(crate) fn same_period_until_ms(&self, due_ms: u64) -> u64 {
+        let step = if self.rule.unit == Unit::Hour {
+            Unit::Hour
+        } else {
+            Unit::Day
+        };
+        step.start_ms(&self.clock, step.index_at(&self.clock, due_ms) + 1) - 1
+    }
+
+    /// The index of the period in which `at_ms` lies, regardless of `period.offset` and days off.
+    pub(super) fn period_containing(&self, at_ms: u64) -> u32 {
+        self.rule.unit.index_at(&self.clock, at_ms)
+    }
+
+    /// When the period `index` begins, leaving aside any days off before it.
+    pub(crate) fn start_ms(&self, index: u32) -> u64 {
+        self.rule.unit.start_ms(&self.clock, index)
     }
 
     pub(super) fn end_ms(&self, index: u32) -> u64 {
-        self.start_ms(self.rule.unit.first_day(index + 1))
+        self.start_ms(index + 1)
     }
 
     pub(super) fn initial_stage(&self) -> Stage {
@@ -263,7 +283,9 @@ impl<'t> Dates<'t> {
     /// Builds the ledger entry for the first run of period `index`, which came due at `due_ms` and is waiting to start.
     pub(super) fn new_entry(&self, ledger: &PeriodLedger, index: u32, due_ms: u64) -> Entry {
         // A period begins where the previous one ends. With business days, Monday's period begins on Saturday.
-        let first_day = self.first_day_covered_by(ledger, index);
+        let first_covered = self
+            .previous_period(ledger, index)
+            .map_or(index, |previous| previous + 1);
         let end_ms = self.end_ms(index);
 
         // A run that processes a past period, such as yesterday, must not start before that period is over.
@@ -272,21 +294,12 @@ impl<'t> Dates<'t> {
 
         Entry {
             run: ledger.first_run(index),
-            from: first_day,
-            span_ms: (self.start_ms(first_day), end_ms),
+            from: ledger.unit.first_day(first_covered),
+            span_ms: (self.start_ms(first_covered), end_ms),
             due_ms,
             not_before_ms,
             note: String::new(),
             stage: self.initial_stage(),
-        }
-    }
-
-    /// The first date that the period `index` covers. A period begins where the previous one ends, so a business day
-    /// also covers the days off before it: Monday's period begins on Saturday.
-    fn first_day_covered_by(&self, ledger: &PeriodLedger, index: u32) -> Day {
-        match self.previous_period(ledger, index) {
-            Some(previous) => ledger.unit.first_day(previous + 1),
-            None => ledger.unit.first_day(index),
         }
     }
 

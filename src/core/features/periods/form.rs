@@ -20,12 +20,9 @@ use xcron_types::limits::{ALERT_CONDITION_MS_MAX, PARENTS_MAX, PERIODS_UNFINISHE
 use xcron_types::periods::{ExportedLedger, Needs};
 use xcron_types::v1::{PeriodPolicy, PeriodUnit};
 
-const DEFAULT_CATCH_UP: u16 = 31;
 const DEFAULT_OFFSET: i32 = -1;
 const PERIODS_BACK_MAX: u8 = 31;
 const DEFAULT_ALERT_AFTER_MS: u64 = 60 * 60 * 1_000;
-/// Maximum number of periods in an imported ledger: a century of days.
-const EXPORTED_MAX: usize = 36_600;
 const YEAR_MS: u64 = 366 * 86_400_000;
 
 // The letters that stand for a period's state in an export.
@@ -35,6 +32,16 @@ const RESOLVED: char = 'r';
 const MISSED: char = 'm';
 const UNFINISHED: char = 'u';
 const UNFINISHED_RERUN: char = 'a';
+
+/// The default of `period.catch_up`. Hours survive an outage of 31 days, as days do.
+fn default_catch_up(unit: Unit) -> u16 {
+    if unit == Unit::Hour { 31 * 24 } else { 31 }
+}
+
+/// Maximum number of periods in an imported ledger: a century of days, or 25 years of hours, which fit in a request.
+fn exported_periods_max(unit: Unit) -> usize {
+    if unit == Unit::Hour { 25 * 366 * 24 } else { 100 * 366 }
+}
 
 /// The fields of a task's definition that concern its periods, in their API form.
 #[derive(Debug, Default)]
@@ -89,7 +96,7 @@ pub(crate) fn read(
         unit,
         periods_back,
         first,
-        catch_up: catch_up.unwrap_or(DEFAULT_CATCH_UP),
+        catch_up: catch_up.unwrap_or(default_catch_up(unit)),
         in_order: period.in_order,
         needs,
         alert_after_ms: alert_after_ms.unwrap_or(DEFAULT_ALERT_AFTER_MS),
@@ -160,7 +167,7 @@ pub(crate) fn period_fields(definition: &Definition) -> PeriodFields {
     if offset != DEFAULT_OFFSET {
         period.offset = Some(offset);
     }
-    if rule.catch_up != DEFAULT_CATCH_UP {
+    if rule.catch_up != default_catch_up(rule.unit) {
         period.catch_up = Some(rule.catch_up);
     }
 
@@ -395,7 +402,7 @@ fn parse_export(unit: Unit, given: &ExportedLedger, now_ms: u64) -> Result<Box<P
     let mut ledger = parse_schedule_position(unit, given, now_ms)?;
 
     // `states` has one letter per period. For example, `ssm` means that two have succeeded and the third was missed.
-    if !covers_reached_periods(&ledger, &given.states) || !is_within_size_limits(&given.states) {
+    if !covers_reached_periods(&ledger, &given.states) || !is_within_size_limits(unit, &given.states) {
         return Err(must_be(
             "ledger.states",
             "as an export has written it, with a letter for each period before `next`",
@@ -497,9 +504,9 @@ fn covers_reached_periods(ledger: &PeriodLedger, states: &str) -> bool {
 }
 
 /// Whether `states`, which has one letter per period, has neither too many periods nor too many unfinished ones.
-fn is_within_size_limits(states: &str) -> bool {
+fn is_within_size_limits(unit: Unit, states: &str) -> bool {
     let unfinished = states.matches([UNFINISHED, UNFINISHED_RERUN]);
-    states.len() <= EXPORTED_MAX && unfinished.count() <= PERIODS_UNFINISHED_MAX
+    states.len() <= exported_periods_max(unit) && unfinished.count() <= PERIODS_UNFINISHED_MAX
 }
 
 /// Adds the period of a `run` that was unfinished at the export. The old cluster may have completed it since, so it is

@@ -4,8 +4,8 @@
 //!
 //! Each run rewrites the whole state, so the ledger must stay small.
 //!
-//! - Each period takes two bits. Ten years of days need 914 bytes whatever the pattern of failures, which a list of
-//!   ranges could not promise.
+//! - Each period takes two bits. Ten years of days need 914 bytes, and a year of hours 2,196, whatever the pattern of
+//!   failures. A list of ranges could not promise that.
 //! - Only unfinished periods have full entries, up to a limit.
 //! - Waiting periods are stored as ranges (`periods/ledger/ranges.rs`). A run unpacks only the oldest, and other code
 //!   sees a map with an entry for each period.
@@ -398,7 +398,7 @@ impl PeriodLedger {
             .filter_map(|failed| failed.fire.trigger.period())
             .map(|run| run.index)
             .min()?;
-        Some(self.unit.first_day(index + 1).0.unsigned_abs() * 86_400_000)
+        Some(self.unit.utc_start_ms(index + 1))
     }
 
     /// The periods that wait for a parent task (one listed in `needs`), or whose parents have not been checked yet.

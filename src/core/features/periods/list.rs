@@ -114,7 +114,7 @@ impl<'a> Listing<'a> {
 
         // The page token names the newest period of the page.
         let newest_index = match &query.page_token {
-            Some(token) => parse_page_token(unit, token)?,
+            Some(token) => self.parse_page_token(token)?,
             None => u32::MAX,
         };
 
@@ -131,6 +131,22 @@ impl<'a> Listing<'a> {
 
         list.next_page_token = matching.next().map(|(index, _)| unit.label(index));
         Ok(list)
+    }
+
+    /// Reads a page token. That is a period's label, or a date, which stands for the last period that overlaps it.
+    fn parse_page_token(&self, token: &str) -> Result<u32, Rejection> {
+        let unit = self.ledger.unit;
+        let Ok(day) = Unit::Day.parse(token) else {
+            let invalid = |error| Rejection::Invalid(malformed(format!("`page_token` {error}")));
+            return unit.parse(token).map_err(invalid);
+        };
+
+        Ok(match (unit, self.dates) {
+            (Unit::Hour, Some(dates)) => dates.period_containing(Unit::Day.start_ms(&dates.clock, day + 1) - 1),
+            // Without a definition, the zone is unknown.
+            (Unit::Hour, None) => unit.index(Day(i64::from(day) + 1)) - 1,
+            _ => unit.index(Day(day.into())),
+        })
     }
 
     /// The index and state of each period from `newest_index` backwards. Leaves out days off and periods that are not
@@ -207,6 +223,12 @@ impl<'a> Listing<'a> {
         let mut status = PeriodStatus::new(self.ledger.unit.label(index), period_state);
         self.add_times_run_id_and_note(&mut status, index);
 
+        // An hour's label does not show its local time, so an hour without stored times gets those of today's zone.
+        if let (Unit::Hour, None, Some(dates)) = (self.ledger.unit, status.start, self.dates) {
+            status.start = Some(Timestamp::from_millis(dates.start_ms(index)));
+            status.end = Some(Timestamp::from_millis(dates.end_ms(index)));
+        }
+
         // A period has an entry from the creation of its run until it is done.
         if let Some(entry) = self.ledger.entries.get(&index) {
             self.add_failure_and_retry(&mut status, entry, period_state);
@@ -281,15 +303,6 @@ fn page_size(query: &PeriodQuery) -> usize {
         Some(Bounded(size)) => size.try_into().unwrap_or(0),
         None => DEFAULT_PAGE_SIZE,
     }
-}
-
-/// Reads a page token, which is a period's label or any date within the period.
-fn parse_page_token(unit: Unit, token: &str) -> Result<u32, Rejection> {
-    if let Ok(day) = Unit::Day.parse(token) {
-        return Ok(unit.index(Day(day.into())));
-    }
-    unit.parse(token)
-        .map_err(|error| Rejection::Invalid(malformed(format!("`page_token` {error}"))))
 }
 
 /// The label of each waiting period, oldest first, with what it waits for.

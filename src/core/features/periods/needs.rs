@@ -1,10 +1,14 @@
 //! Dependencies between tasks (`needs`): a child task's period waits until its parent tasks have closed their periods
 //! for the same dates. A period is closed once it has succeeded or was marked as resolved.
 //!
+//! Days, weeks and months are matched by date, whatever their zones. If either task has hours, periods are matched by
+//! time, so a day in Berlin waits for its own 23, 24 or 25 hours even if the parent is in UTC.
+//!
 //! The child's leader queries the parents, which store nothing about their children. This module also validates a
 //! task's list of parents.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
@@ -15,24 +19,75 @@ use crate::op::Op;
 use crate::op::period::Change;
 use crate::task::{Task, TaskState};
 use xcron_schedule::Day;
+use xcron_schedule::period::Unit;
 use xcron_types::id::{Namespace, TaskId, TaskKey};
 use xcron_types::limits::ANCESTORS_MAX;
 
-/// Asks whether a parent task (one listed in `needs`) has closed all its periods for the dates `from..to`, meaning that
-/// each has succeeded or was marked as resolved. Sent between nodes, so the encoding is frozen.
+/// Asks whether a parent task (one listed in `needs`) has closed all its periods that overlap a period of its child,
+/// meaning that each has succeeded or was marked as resolved. Sent between nodes, so the encoding is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct ParentQuery {
     pub parent: TaskKey,
+    /// The child's period has the dates `from..to`.
     from: Day,
     to: Day,
+    /// The start and end of the child's period.
+    span_ms: (u64, u64),
+    is_hour: bool,
+}
+
+/// A [`ParentQuery`] without times, which is all that nodes exchange until an upgrade is complete. Its encoding is
+/// frozen.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DateQuery {
+    pub parent: TaskKey,
+    from: Day,
+    to: Day,
+}
+
+impl DateQuery {
+    /// The query for these dates in any time zone. A parent with hours thus lets no child start too early.
+    pub fn in_any_zone(&self) -> ParentQuery {
+        const OFFSET_MS_MAX: u64 = 14 * 3_600_000;
+
+        let utc_start_ms = |day| Unit::Day.utc_start_ms(Unit::Day.index(day));
+        let earliest_start_ms = utc_start_ms(self.from).saturating_sub(OFFSET_MS_MAX);
+        let latest_end_ms = utc_start_ms(self.to) + OFFSET_MS_MAX;
+        ParentQuery {
+            parent: self.parent,
+            from: self.from,
+            to: self.to,
+            span_ms: (earliest_start_ms, latest_end_ms),
+            is_hour: false,
+        }
+    }
 }
 
 /// The parents' responses, by question. `None` means that the parent task has closed every period in the range.
 pub type ParentAnswers = BTreeMap<ParentQuery, Option<Unmet>>;
 
 impl ParentQuery {
-    /// Checks whether `parent` has finished the dates `self.from..self.to`, for which a child task is waiting. Returns
-    /// the parent's oldest unfinished period in that range, or `None` if the child may start.
+    /// The query that asks `parent` about the child's period `entry`.
+    fn new(parent: TaskKey, entry: &Entry) -> Self {
+        Self {
+            parent,
+            from: entry.from,
+            to: entry.run.unit.first_day(entry.run.index + 1),
+            span_ms: entry.span_ms,
+            is_hour: entry.run.unit == Unit::Hour,
+        }
+    }
+
+    /// The query without its times. `None` if the child's period is an hour, which dates cannot describe.
+    pub fn dates_only(&self) -> Option<DateQuery> {
+        (!self.is_hour).then_some(DateQuery {
+            parent: self.parent,
+            from: self.from,
+            to: self.to,
+        })
+    }
+
+    /// Returns the oldest unfinished period of `parent` that overlaps the child's, or `None` if the child may start.
     pub fn answer(&self, parent: Option<(&Task, &TaskState)>) -> Option<Unmet> {
         // A parent that is missing or has no `period` blocks its children, although there is no period to name.
         let parent_unavailable = Unmet::default();
@@ -54,12 +109,45 @@ impl ParentQuery {
         })
     }
 
-    /// Finds the oldest unfinished period of a parent task within the days `self.from..self.to`, for which its child
-    /// task is waiting. All arguments belong to the parent.
-    fn oldest_unfinished_period(&self, dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState) -> Option<u32> {
+    /// The parent's periods that share a date with the child's.
+    fn periods_by_date(&self, ledger: &PeriodLedger) -> RangeInclusive<u32> {
         let last_day = Day(self.to.0 - 1);
-        let first = ledger.unit.index(self.from).max(ledger.first);
-        let last = ledger.unit.index(last_day);
+        ledger.unit.index(self.from)..=ledger.unit.index(last_day)
+    }
+
+    /// The parent's periods that share some time with the child's. All arguments belong to the parent.
+    fn periods_by_time(&self, dates: &Dates<'_>, ledger: &PeriodLedger) -> RangeInclusive<u32> {
+        /// Zones differ by up to 26 hours, so an edit of the zone moves a time by at most this many periods.
+        const SHIFT_MAX: u32 = 2;
+
+        let (start_ms, end_ms) = self.span_ms;
+        let mut first = dates.period_containing(start_ms);
+        let mut last = dates.period_containing(end_ms.saturating_sub(1)).max(first);
+
+        // After an edit of the parent's zone, its opened periods keep their times, and the next begins where they end.
+        let nearby = ledger.entries.range(first.saturating_sub(SHIFT_MAX)..=last + SHIFT_MAX);
+        for (index, entry) in nearby {
+            if entry.span_ms.0 < end_ms && start_ms < entry.end_ms() {
+                first = first.min(*index);
+                last = last.max(*index);
+            }
+        }
+        if ledger.end_ms != 0 && ledger.end_ms < end_ms {
+            last = last.max(ledger.next);
+        }
+
+        first..=last
+    }
+
+    /// Finds the parent's oldest unfinished period that overlaps the child's. All arguments belong to the parent.
+    fn oldest_unfinished_period(&self, dates: &Dates<'_>, ledger: &PeriodLedger, state: &TaskState) -> Option<u32> {
+        let overlapping = if self.is_hour || ledger.unit == Unit::Hour {
+            self.periods_by_time(dates, ledger)
+        } else {
+            self.periods_by_date(ledger)
+        };
+        let first = ledger.first.max(*overlapping.start());
+        let last = *overlapping.end();
         let first_index_after_schedule = dates.first_period_after_end(ledger, state).unwrap_or(u32::MAX);
 
         (first..=last).find(|index| {
@@ -226,9 +314,7 @@ impl<'a> ParentChecker<'a> {
 
         let mut changed_statuses = Vec::new();
         for entry in waiting_for_parents {
-            // The parents must have finished all days of this period, up to where the next one starts.
-            let next_period_start = ledger.unit.first_day(entry.run.index + 1);
-            let status = self.check_period(entry, next_period_start, next_steps);
+            let status = self.check_period(entry, next_steps);
 
             let is_unchanged = matches!(&entry.stage, Stage::Waiting(stored) if *stored == status);
             if !is_unchanged {
@@ -238,13 +324,12 @@ impl<'a> ParentChecker<'a> {
         changed_statuses
     }
 
-    /// Checks whether the parent tasks let the child's period `entry` start, and if not, which parent blocks it. The
-    /// period covers the days `entry.from..end`.
+    /// Checks whether the parent tasks let the child's period `entry` start, and if not, which parent blocks it.
     ///
     /// `next_steps` collects what the caller must do next: which parents to ask about their progress, and when to check
     /// again.
-    fn check_period(&self, entry: &Entry, end: Day, next_steps: &mut DependencyCheck) -> ParentStatus {
-        let Some(blocker) = self.check_parents(entry.from, end, next_steps) else {
+    fn check_period(&self, entry: &Entry, next_steps: &mut DependencyCheck) -> ParentStatus {
+        let Some(blocker) = self.check_parents(entry, next_steps) else {
             return ParentStatus::Met;
         };
 
@@ -269,19 +354,14 @@ impl<'a> ParentChecker<'a> {
         }
     }
 
-    /// Finds the period of a parent task that blocks the days `from..to`. If several do, returns the one due first.
+    /// Finds the period of a parent task that blocks the child's `entry`. If several do, returns the one due first.
     ///
     /// Also notes in `next_steps`, the caller's to-do list, which parents have yet to answer and which are unfinished.
-    fn check_parents(&self, from: Day, to: Day, next_steps: &mut DependencyCheck) -> Option<Blocker<'a>> {
+    fn check_parents(&self, entry: &Entry, next_steps: &mut DependencyCheck) -> Option<Blocker<'a>> {
         let mut earliest: Option<Blocker<'a>> = None;
 
         for parent in self.parents {
-            // A question asks one parent whether it has finished these dates.
-            let question = ParentQuery {
-                parent: parent.key,
-                from,
-                to,
-            };
+            let question = ParentQuery::new(parent.key, entry);
 
             match self.look_up_answer(&question) {
                 ParentProgress::Finished => {}

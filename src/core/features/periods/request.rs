@@ -247,7 +247,10 @@ impl<'a> RequestContext<'a> {
             Intent::Redrive(id) | Intent::Resolve(id, _) => live.fire.id(key, 0) == *id,
             Intent::RunPeriod(RunPeriod {
                 period: Some(label), ..
-            }) => live.fire.trigger.period().is_some_and(|run| run.label() == *label),
+            }) => {
+                let period = live.fire.trigger.period();
+                period.is_some_and(|run| run.unit.parse(label) == Ok(run.index))
+            }
             Intent::Run | Intent::RunPeriod(_) => !live.is_in_doubt() && self.runnable_failures().is_empty(),
             _ => false,
         })
@@ -293,7 +296,7 @@ impl<'a> RequestContext<'a> {
     fn backfill(&self, span_ms: Range<u64>) -> impl Iterator<Item = u32> {
         self.runnable_failures().into_iter().filter(move |index| {
             (*index < self.ledger.next || self.ledger.mark(*index) == Mark::Missed)
-                && span_ms.contains(&self.dates.start_ms(self.ledger.unit.first_day(*index)))
+                && span_ms.contains(&self.dates.start_ms(*index))
         })
     }
 

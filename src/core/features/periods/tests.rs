@@ -9,7 +9,9 @@ use crate::op::period::{Change, ConsumedDueTimes, ScheduleAdvance};
 use crate::task::testing::task;
 use xcron_schedule::period::Unit;
 
+mod hours;
 mod upgraded;
+mod year;
 
 /// 2027-03-03T01:00:00Z.
 const DUE_MS: u64 = 1_804_035_600_000;

@@ -12,6 +12,7 @@ use crate::op::Op;
 use crate::stored;
 use crate::task::{Life, Task, TaskState};
 use xcron_schedule::Day;
+use xcron_schedule::period::Unit;
 use xcron_types::json::must_be;
 use xcron_types::limits::PERIOD_FIRST_DAYS_MAX;
 
@@ -134,6 +135,7 @@ impl<V: View> Decider<'_, V> {
         stored: Option<&TaskState>,
     ) -> Result<(), Undecided<V::Error>> {
         Self::check_period_unit(&rule, stored)?;
+        self.check_replicas_know_unit(rule.unit)?;
 
         // A task from an export brings its own ledger, so `op` needs no change.
         if let Some(imported) = self.imported_ledger() {
@@ -146,6 +148,14 @@ impl<V: View> Decider<'_, V> {
         rule.initial.ledger = self.new_ledger_if_needed(&task, &rule, stored)?;
         task.definition.period = Some(rule);
         replace_task_in(op, &task);
+        Ok(())
+    }
+
+    /// Refuses hours while a replica may be unable to read them.
+    pub(super) fn check_replicas_know_unit(&self, unit: Unit) -> Result<(), Undecided<V::Error>> {
+        if unit == Unit::Hour && !self.is_upgraded()? {
+            return Err(Rejection::NotUpgraded.into());
+        }
         Ok(())
     }
 
@@ -312,8 +322,12 @@ fn check_first_period(
 ) -> Result<(), Rejection> {
     let Day(today) = Day::at(now_ms);
     let Day(first_period_end) = rule.unit.first_day(first_period + 1);
-    if first_period_end + PERIOD_FIRST_DAYS_MAX < today {
-        return Err(Rejection::Invalid(must_be("period.first", "at most ten years back")));
+    let (days_back_max, limit) = match rule.unit {
+        Unit::Hour => (DAYS_PER_LEAP_YEAR, "at most a year back for hours"),
+        _ => (PERIOD_FIRST_DAYS_MAX, "at most ten years back"),
+    };
+    if first_period_end + days_back_max < today {
+        return Err(Rejection::Invalid(must_be("period.first", limit)));
     }
 
     // A mistyped future year would silently skip every run until then, and tasks that wait for this one would

@@ -22,7 +22,7 @@ export interface Run<Body = unknown> {
   readonly generation: number;
   /** How the run was started, such as `schedule` or `manual`. `undefined` in a batch. */
   readonly trigger: Schemas["Trigger"] | undefined;
-  /** The label of the day, week or month that the run processes, such as `2027-03-02`, if the task has `period`. */
+  /** The hour, day, week or month that the run processes, such as `2027-03-02`, if the task has `period`. */
   readonly period?: string;
   /** The JSON body, not checked against its type. `undefined` if the body is empty or not JSON. */
   readonly body: Body;

@@ -53,7 +53,7 @@ class Run:
 
     @property
     def period(self) -> str | None:
-        """The day, week or month that the run processes, such as `2027-03-02`, if the task has `period`."""
+        """The hour, day, week or month that the run processes, such as `2027-03-02`, if the task has `period`."""
         return self.headers.get("xcron-period")
 
     def json(self) -> Any:

@@ -60,7 +60,7 @@ public final class Definition {
     }
 
     /**
-     * Makes the task run once for each period. {@code unit} is the length of a period: "day", "business_day", "week" or
+     * Makes the task run once for each period. {@code unit} is its length: "hour", "day", "business_day", "week" or
      * "month".
      */
     public Definition period(String unit) {

@@ -86,7 +86,7 @@ public final class Run {
     }
 
     /**
-     * The label of the day, week or month that the run processes, such as "2027-03-02", or null if the task has no
+     * The hour, day, week or month that the run processes, such as "2027-03-02", or null if the task has no
      * periods.
      */
     public String period() {

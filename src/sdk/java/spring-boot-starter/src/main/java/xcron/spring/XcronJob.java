@@ -60,7 +60,7 @@ public @interface XcronJob {
     String calendar() default "";
 
     /**
-     * Makes the job run once for each period of this length: "day", "business_day", "week" or "month". For the 1st of
+     * Makes the job run once for each such period: "hour", "day", "business_day", "week" or "month". For the 1st of
      * each month, use the cron "0 1 1 * *" and "month". {@code xcron task run ID --period PERIOD} runs one by hand.
      */
     String period() default "";
