@@ -291,7 +291,7 @@ async fn keep_runs_of_planned_task(
 /// Picks the due times at which a task with a `period` really runs. For example, a task with a daily schedule and a
 /// monthly period runs only once a month.
 struct PeriodFilter {
-    /// The task runs at most once in each day, week or month.
+    /// The task runs at most once in each period of this length.
     unit: Unit,
     time_zone: LocalClock,
 }
@@ -305,7 +305,7 @@ impl PeriodFilter {
 
         // A holiday can move January's run from 31 January to 1 February. February then has two runs, and both are
         // real. So for such a task, only due times on the same day are duplicates.
-        let unit = if moves_runs_off_holidays(&task.schedule) {
+        let unit = if period_unit != Unit::Hour && moves_runs_off_holidays(&task.schedule) {
             Unit::Day
         } else {
             period_unit
@@ -319,19 +319,13 @@ impl PeriodFilter {
             Some(next_run) => due_times.retain(|due| *due >= next_run.at),
             None => due_times.clear(),
         }
-        due_times.dedup_by_key(|due| self.period_number(*due));
-    }
-
-    /// The number of the day, week or month that contains `due`.
-    fn period_number(&self, due: Timestamp) -> u32 {
-        let local_date = self.time_zone.day(due.as_millis());
-        self.unit.index(local_date)
+        due_times.dedup_by_key(|due| self.unit.index_at(&self.time_zone, due.as_millis()));
     }
 }
 
 /// The length of the task's periods, as the scheduler's type. `None` if the task has no `period`.
 fn period_unit_of(task: &TaskSpec) -> Option<Unit> {
-    // The API's enum and the scheduler's both list day, business day, week and month, in that order.
+    // The API's enum and the scheduler's list the units in the same order.
     let position = task.period.as_ref()?.unit as usize;
     Some(Unit::ALL[position])
 }

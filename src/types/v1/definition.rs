@@ -92,7 +92,7 @@ object! {
         retention: Option<Duration> => Duration,
         /// How much run history the task keeps.
         history: Option<History> => HistoryPatch,
-        /// Runs the task once for each day, business day, week or month.
+        /// Runs the task once for each hour, day, business day, week or month.
         period: Option<PeriodPolicy> => PeriodPolicyPatch,
         /// The tasks that must finish a period's dates before this task runs that period. Requires `period`.
         needs: Option<Needs> => NeedsPatch,
