@@ -247,6 +247,9 @@ def chat_moves_to_another_room(scene: OnTestClock) -> None:
     scene.pass_time(15)
     scene.hears("3 overdue")
     scene.shop.repair()
+    # After hours of failures, attempts are rare. The next order's success resumes the others.
+    scene.place_orders(1)
+    scene.pass_time(30)
 
 
 def last_clearing_of_the_month_fails(scene: OnTestClock) -> None:
