@@ -393,6 +393,7 @@ async fn life(parts: Parts, is_ready: Arc<AtomicBool>, stopped: oneshot::Receive
             clock: from.clock,
             entropy: from.entropy,
             metrics: from.metrics,
+            audit: from.audit,
             deliver,
             messenger: channels,
             watchdog: None,

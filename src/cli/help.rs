@@ -12,7 +12,10 @@ const COMMANDS: &Sections = &[
     ("Getting started", "serve dev listen profile"),
     ("Scheduling", "plan apply calendar flow forecast worker secret"),
     ("Alerting", "channel alert"),
-    ("Cluster", "setup join cluster key token namespace config doctor clock"),
+    (
+        "Cluster",
+        "setup join cluster key token audit namespace config doctor clock",
+    ),
     ("Data", "backup export import recover"),
     ("Other", "bench completion man"),
 ];

@@ -7,6 +7,7 @@
 
 mod alert;
 mod apply;
+mod audit;
 mod backup;
 mod bench;
 mod calendar;
@@ -159,6 +160,8 @@ enum Command {
     Namespace(Remote<namespace::Command>),
     /// Create, list and revoke API tokens
     Token(token::Args),
+    /// List who has changed what, through any node
+    Audit(audit::Args),
     /// Generate a cluster secret, a header key or a backup key
     #[command(subcommand)]
     Key(key::Command),
@@ -222,6 +225,7 @@ fn start(command: Command) -> anyhow::Result<ExitCode> {
         Command::Setup(args) => setup::setup(&args),
         Command::Join(args) => setup::join(&args),
         Command::Task(args) => task::run(args),
+        Command::Audit(args) => audit::run(&args),
         Command::Runs(args) => runs::run(&args),
         Command::Stats(args) => stats::run(&args),
         Command::Bench(args) => bench::run(args, Arc::new(SystemClock::default())),

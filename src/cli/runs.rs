@@ -96,6 +96,19 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
+/// Converts a flag to a timestamp. A time without an offset is in the task's zone, or in UTC with `--utc`.
+pub(super) async fn flag_to_timestamp(
+    api: &Api,
+    show: Show,
+    task: Option<&str>,
+    flag: Option<TimeFlag<ScheduleTime>>,
+) -> anyhow::Result<Option<Timestamp>> {
+    match on_node_clock(api, flag).await? {
+        Some(ScheduleTime(Written::Local(ms))) if show.utc => Ok(Some(Timestamp::from_millis(ms))),
+        time => in_zone_of(api, task, time).await,
+    }
+}
+
 /// One request for a list of runs.
 struct RunQuery {
     filter: RunFilter,
@@ -155,8 +168,8 @@ impl Args {
 
     /// Prints the runs that the flags select. Fails after printing if some Raft groups did not respond.
     async fn list(&self, api: &Api) -> anyhow::Result<()> {
-        let since = self.flag_to_timestamp(api, self.since).await?;
-        let until = self.flag_to_timestamp(api, self.until).await?;
+        let since = flag_to_timestamp(api, self.show, self.task.as_deref(), self.since).await?;
+        let until = flag_to_timestamp(api, self.show, self.task.as_deref(), self.until).await?;
         if self.failed {
             return self.list_open_failures(api, since).await;
         }
@@ -177,18 +190,6 @@ impl Args {
             complain(note);
         }
         require_all_groups(missing_groups.len())
-    }
-
-    /// Converts a flag to a timestamp. A time without an offset is in the task's zone, or in UTC with `--utc`.
-    async fn flag_to_timestamp(
-        &self,
-        api: &Api,
-        flag: Option<TimeFlag<ScheduleTime>>,
-    ) -> anyhow::Result<Option<Timestamp>> {
-        match on_node_clock(api, flag).await? {
-            Some(ScheduleTime(Written::Local(ms))) if self.show.utc => Ok(Some(Timestamp::from_millis(ms))),
-            time => in_zone_of(api, self.task.as_deref(), time).await,
-        }
     }
 
     /// Reads up to `limit` runs, newest first, and adds to `notes` why the list may be incomplete.

@@ -136,9 +136,10 @@ impl Client {
         self.scoped(Method::GET, &format!("/v1/secrets/{}", segment(name)))
     }
 
-    /// Reads the latest entries in the audit log of the current node.
+    /// Lists the audit log of all nodes, newest first. To filter it, pass an
+    /// [`AuditFilter`](xcron_types::audit::AuditFilter) to [`Request::query`].
     pub fn audit(&self) -> Request<AuditLog> {
-        self.request(Method::GET, "/v1/audit").node_local()
+        self.request(Method::GET, "/v1/audit")
     }
 }
 

@@ -5,6 +5,7 @@
 //! decides about groups. `node/assemble.rs` puts it together.
 
 pub mod activity;
+mod audit;
 mod checkup;
 mod clocks;
 mod diagnosis;
@@ -57,6 +58,7 @@ use xcron_runtime::trusted_clock::TrustedClock;
 use xcron_types::id::{GroupId, NodeId};
 
 use activity::Observation;
+pub use audit::AuditReply;
 pub use metrics::Metrics;
 pub use node_log::log_nodes;
 pub use nodes::Nodes;
@@ -202,6 +204,11 @@ pub trait ClusterCalls: Send + Sync + 'static {
         Box::pin(std::future::ready(BTreeMap::new()))
     }
 
+    /// Has every other node search its audit log. The search is JSON.
+    fn search_other_audit_logs(&self, _search: String) -> BoxFuture<'_, Vec<AuditReply>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
+
     /// Has every group verified once for this `run`, and returns the results so far.
     fn verify(&self, run: u64) -> BoxFuture<'_, verify::Verification>;
 
@@ -265,6 +272,10 @@ impl ClusterCalls for Cluster {
 
     fn successes(&self, targets: Successes) -> BoxFuture<'_, Successes> {
         Box::pin(self.successes_of_all(targets))
+    }
+
+    fn search_other_audit_logs(&self, search: String) -> BoxFuture<'_, Vec<AuditReply>> {
+        Box::pin(self.search_other_audit_logs(search))
     }
 
     fn roster_findings(&self, status: &ClusterStatus) -> Vec<HealthFinding> {
@@ -412,6 +423,9 @@ impl Cluster {
             Ok(Request::Settings) => status::encode(&self.own_settings()),
             Ok(Request::Vitals) => status::encode(&self.vitals_for_peer()),
             Ok(Request::Successes(targets)) => status::encode(&Answer::Successes(self.own_successes(targets))),
+            Ok(Request::Audit(search)) => {
+                status::encode(&Answer::Audit(self.0.observing.own.search_audit_log(&search).await))
+            }
             Ok(Request::Faults) => status::encode(&Answer::Faults(self.0.groups.faults())),
             Ok(Request::DirectoryAge) => status::encode(&Answer::DirectoryAge(self.0.directory_age.ms())),
             Ok(Request::DiskUse) => status::encode(&Answer::DiskUse(self.disk_use())),

@@ -41,6 +41,7 @@ pub(crate) mod replay;
 mod run_failures;
 mod schedule;
 mod spent;
+mod stated_history;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 pub(crate) mod timers;
@@ -218,7 +219,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Removes the record of a task whose retention has passed.
     pub(crate) fn expire(&mut self, key: TaskKey, at_ms: u64) -> Result<Reply, V::Error> {
-        if self.keep_expiring_task_for_owner(key, at_ms)? {
+        if self.keep_expiring_task_for_history(key, at_ms)? || self.keep_expiring_task_for_owner(key, at_ms)? {
             return Ok(Reply::Done);
         }
         self.count_expiring_failures(key, at_ms)?;

@@ -1,4 +1,4 @@
-//! `/tokens`, `/namespaces` and `/audit`: access, quotas and the audit log.
+//! `/tokens` and `/namespaces`: access and quotas.
 
 use std::sync::Arc;
 
@@ -9,13 +9,9 @@ use crate::fields;
 use crate::format::grouped;
 use crate::saved;
 use crate::visit::{PageResult, Visit};
-use xcron_types::audit::AuditEntry;
 use xcron_types::namespaces::{NamespaceStatus, Quota, SetQuota};
 use xcron_types::query;
 use xcron_types::tokens::{Scope, Token};
-
-/// Maximum number of audit log entries on the page. Older ones can be found with the search field.
-const AUDIT_ROWS_MAX: usize = 100;
 
 #[derive(Template)]
 #[template(path = "tokens.html")]
@@ -130,30 +126,4 @@ pub(crate) async fn set_quota(visit: Arc<Visit>) -> PageResult {
         name => visit.api.update_namespace(name, &patch).await?.notes,
     };
     Ok(saved::respond(&visit, &notes, "/namespaces?done=edit"))
-}
-
-#[derive(Template)]
-#[template(path = "audit.html")]
-struct Audit<'a> {
-    v: &'a Visit,
-    entries: Vec<AuditEntry>,
-}
-
-pub(crate) async fn audit(visit: Arc<Visit>) -> PageResult {
-    let mut entries = visit.api.audit().await?.entries;
-    entries.retain(|entry| mentions(entry, visit.fields.get("search")));
-    entries.truncate(AUDIT_ROWS_MAX);
-    Ok(visit.show(visit.t("Audit log"), &Audit { v: &visit, entries }))
-}
-
-fn mentions(entry: &AuditEntry, text: &str) -> bool {
-    let fields = [
-        &entry.who,
-        &entry.from,
-        &entry.what,
-        &entry.namespace,
-        &entry.task,
-        &entry.filter,
-    ];
-    entry.path.contains(text) || fields.into_iter().flatten().any(|field| field.contains(text))
 }

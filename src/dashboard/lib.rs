@@ -43,6 +43,7 @@ mod alerts;
 mod arg;
 mod assets;
 mod attention;
+mod audit;
 mod bulk;
 mod calendars;
 mod charts;
@@ -134,7 +135,7 @@ fn pages(server_for: ServerForRequest) -> Router {
         .route("/cluster", with_form(cluster::page, cluster::drain))
         .route("/tokens", with_form(admin::tokens, admin::change_token))
         .route("/namespaces", with_form(admin::namespaces, admin::set_quota))
-        .route("/audit", get_page(admin::audit))
+        .route("/audit", get_page(audit::page))
         .route("/login", with_form(login::page, login::log_in))
         .route("/logout", with_form(login::page, login::log_out))
         .route("/language", with_form(login::page, login::set_language))

@@ -174,6 +174,7 @@ pub async fn run<L: crate::Listen, P: net::ListenPeers>(
         Ok(reason) => node.stop(*reason, front).await,
         Err(_) => drop(front.stop()),
     }
+    basics.audit.flush().await;
     // A fault during a regular stop is an error too.
     match failure.get() {
         Some(fault) => Err(NodeError::Fault(fault)),

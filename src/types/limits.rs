@@ -408,8 +408,14 @@ pub const CLUSTER_SHARE_FACTOR: usize = 7;
 pub const STREAMS_PER_TOKEN_MAX: usize = 128;
 pub const STREAMS_PER_NAMESPACE_MAX: usize = 256;
 pub const STREAMS_MAX: usize = 1_024;
-/// Entries of the audit log that a node keeps in memory, of what was done and of what was refused.
+/// Changes in the audit log that a node lists.
+pub const AUDIT_CHANGES_KEPT: usize = 10_000;
+/// Reads in the audit log that a node lists, and as many refused requests.
 pub const AUDIT_ENTRIES_KEPT: usize = 1_000;
+/// The listed entries of each of these kinds, in bytes of JSON.
+pub const AUDIT_KEPT_BYTES_MAX: usize = 8 << 20;
+/// A node ends its part of a page of the audit log once it has this many bytes.
+pub const AUDIT_PAGE_BYTES_MAX: usize = 1 << 20;
 /// Size of each file of the audit log, in bytes.
 pub const AUDIT_FILE_BYTES_MAX: u64 = 64 << 20;
 /// Entries that wait for each of these files, in bytes.

@@ -54,6 +54,12 @@ def has_tasks(trial, query):
     return bool(json.loads(call(trial.apis[0], f"/v1/tasks?{query}"))["tasks"])
 
 
+def audit_gaps(trial):
+    """Why nodes are missing from the first node's audit list."""
+    log = json.loads(call(trial.apis[0], "/v1/audit?page_size=1"))
+    return [missing["reason"] for missing in log.get("missing_nodes", [])]
+
+
 def replace(trial, process, program, *flags):
     """Stops a node or the worker cleanly, and starts this program in its place."""
     process.terminate()
@@ -102,6 +108,7 @@ def roll(trial, released, program):
 
     # The two nodes that survive each kill have different releases.
     restart(0, "upgraded", program, ALLOW_DOWNGRADE)
+    until(lambda: audit_gaps(trial) == ["other_release"] * 2, tries=600, what="the audit list names the nodes that are not upgraded")
     kill(2)
     restart(1, "upgraded", program, ALLOW_DOWNGRADE)
     kill(0)

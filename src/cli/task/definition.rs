@@ -46,7 +46,7 @@ pub(super) struct DefinitionFlags {
     /// For work that is better not done than late: skip a run that would start this late, and retry only for ten minutes
     #[arg(long, value_name = "DURATION", allow_hyphen_values = true)]
     grace: Option<Duration>,
-    /// How long to keep the outcomes of runs, such as 30d
+    /// How long to keep the outcomes of runs, and a finished task with them, such as 90d
     #[arg(long, value_name = "DURATION")]
     history: Option<Duration>,
     /// Deliver each callback at most once: never retry one whose outcome is unknown

@@ -126,8 +126,8 @@ impl List {
 
         if self.timer.is_some() && tasks.rows.is_empty() {
             complain(
-                "a cancelled timer is deleted at once, and a finished one after its retention. A timer that was \
-                 stored without a label for its key is found only by --search",
+                "a cancelled timer is deleted at once, and a finished one after its retention or its history. A timer \
+                 that was stored without a label for its key is found only by --search",
             );
         }
         Ok(())

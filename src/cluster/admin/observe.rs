@@ -64,6 +64,11 @@ pub trait OwnActivity: Send + Sync + 'static {
         targets
     }
 
+    /// Searches this node's audit log for another node. The search and its result are JSON.
+    fn search_audit_log<'a>(&'a self, _search: &'a str) -> BoxFuture<'a, String> {
+        Box::pin(std::future::ready(String::new()))
+    }
+
     /// The settings and keys that this node should share with the others.
     fn settings(&self) -> NodeSettings {
         NodeSettings::default()

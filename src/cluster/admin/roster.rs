@@ -1,5 +1,6 @@
 //! Keeps the *roster*, the list of nodes that should be running, in the directory. Gossip forgets a dead node after ten
-//! minutes or a restart, and its groups forget it once its replicas are rebuilt. The roster only feeds the health report.
+//! minutes or a restart, and its groups forget it once its replicas are rebuilt. The roster only feeds the health report,
+//! and tells whose audit logs are missing.
 //!
 //! Every node adds what it sees in gossip, because a leader cannot witness its own crash. A calm cluster writes
 //! nothing. The roster names its cluster, so that a restore or a
@@ -20,10 +21,42 @@ use crate::router::DirectoryCalls;
 use xcron_core::directory::{Directory, Edit};
 use xcron_types::cluster::ClusterStatus;
 use xcron_types::health::HealthFinding;
+use xcron_types::id::NodeId;
 
 const UPDATE_INTERVAL: Duration = Duration::from_secs(3);
 
+/// Another node that is in the cluster, or is remembered to have been.
+pub(super) struct OtherNode {
+    pub(super) node: NodeId,
+    pub(super) name: Option<String>,
+    pub(super) has_left: bool,
+}
+
 impl Cluster {
+    /// The other nodes on the roster, and those that were removed.
+    pub(super) fn other_nodes(&self) -> Vec<OtherNode> {
+        let directory = self.0.directory.borrow().clone().unwrap_or_default();
+
+        let listed = self
+            .roster(&directory)
+            .nodes
+            .into_iter()
+            .map(|(node, entry)| OtherNode {
+                node,
+                name: entry.name,
+                has_left: entry.retired_ms.is_some(),
+            });
+        let removed = directory.removed_nodes.iter().map(|&node| OtherNode {
+            node,
+            name: None,
+            has_left: true,
+        });
+        listed
+            .chain(removed)
+            .filter(|other| other.node != self.0.node)
+            .collect()
+    }
+
     /// Keeps adding what this node knows by gossip to the stored roster.
     ///
     /// Every node does so, because the directory's leader cannot witness its own crash. If a write fails or is

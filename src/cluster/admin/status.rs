@@ -68,6 +68,8 @@ pub(super) enum Request {
     Vitals,
     /// Report when a run last succeeded at these targets.
     Successes(Successes),
+    /// Search your audit log. The search is JSON.
+    Audit(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -127,6 +129,8 @@ pub(super) enum Answer {
     /// The node's vitals as JSON, which is `null` until it has measured them.
     Vitals(String),
     Successes(Successes),
+    /// A page of the node's audit log, as JSON.
+    Audit(String),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 
 use crate::apply::failure_ranges::start_retry;
 use crate::apply::fire::{cancel_results, finish_if_done, skip};
+use crate::apply::stated_history::end_of_history_ms;
 use crate::apply::write::{is_duplicate_request, queue, remember_request, skip_paused_due_times};
 use crate::apply::{Batch, TaskChange, View};
 use crate::history::ApplyRule;
@@ -76,6 +77,7 @@ impl<V: View> Batch<'_, V> {
     /// Open fires go on with the new content, as after any update that keeps the schedule.
     pub(crate) fn amend(&mut self, amend: &Amend<'_>) -> Result<Reply, V::Error> {
         let mut extract = extract_as(&amend.task, self.follows(ApplyRule::TrackRuns)?);
+        let keeps_history = self.follows(ApplyRule::KeepWork)?;
         let (loaded, tally) = self.load_task(amend.key)?;
         let found = loaded.state_at_revision(amend.revision.saturating_sub(1));
         let Some(state) = found.filter(|state| state.next_due_ms.is_none()) else {
@@ -87,6 +89,10 @@ impl<V: View> Batch<'_, V> {
         extract.stays_pending = false;
         if extract.on_result.is_none() {
             cancel_results(state, amend.stamp.at_ms, Reason::Updated, tally);
+        }
+        // A task that is kept only for its history may now have a shorter one. Its next expiry decides anew.
+        if keeps_history && extract.history != state.extract.history && state.expire_ms == end_of_history_ms(state) {
+            state.expire_ms = state.expire_ms.min(Some(amend.expire_ms));
         }
         (state.revision, state.target, state.extract) = (amend.revision, amend.target, extract);
         state.carried = state.carried.saturating_add(1);

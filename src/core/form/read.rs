@@ -8,7 +8,9 @@ use crate::form::callback::{self, check_name};
 use crate::form::defaults::{self, Defaults};
 use crate::form::range::{duration_within, integer_within};
 use crate::form::{fixed_delay, json, mistakes, outset, retry, schedule, schedule_patch, show, sizes};
-use crate::task::{Api, BodyForm, Callback, Definition, HistoryLimit, Misfire, MisfirePolicy, Overlap};
+use crate::task::{
+    Api, BodyForm, Bounds, Callback, Definition, HistoryLimit, Misfire, MisfirePolicy, Overlap, Schedule,
+};
 use crate::template;
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::json::merge::merge;
@@ -247,7 +249,7 @@ pub fn add_options(bytes: &[u8], definition: &mut Definition) -> Result<(), Inva
     definition.labels = labels(options.labels.into_iter().collect())?;
     definition.retry = options.retry.map(retry::read).transpose()?;
     definition.flow = flow(options.flow)?;
-    definition.history = history(options.history.unwrap_or_default())?;
+    definition.history = history(options.history, &definition.schedule, &definition.bounds)?;
     let callback = callback::from_spec(options.callback)?;
     definition.callback = Callback {
         url: std::mem::take(&mut definition.callback.url),
@@ -296,6 +298,7 @@ fn definition(mut given: TaskSpec, now_ms: u64) -> Result<Definition, Definition
         ).into());
     }
     crate::form::handling::check_batch(&callback, delivery)?;
+    let history = self::history(history, &schedule, &bounds)?;
     let mut definition = Definition {
         period: None,
         overdue_after_ms,
@@ -311,7 +314,7 @@ fn definition(mut given: TaskSpec, now_ms: u64) -> Result<Definition, Definition
         delivery: delivery.unwrap_or_default().into(),
         retention_ms: duration_within("retention", retention, 0..=RETENTION_MS_MAX)?,
         flow: self::flow(flow)?,
-        history: self::history(history.unwrap_or_default())?,
+        history,
         owner: owner
             .map(|name| check_name("owner", &name).map(|_| name.into()))
             .transpose()?,
@@ -376,12 +379,19 @@ fn flow(flow: Option<String>) -> Result<Option<String>, Invalid> {
     Ok(flow)
 }
 
-fn history(api::History { max_age, max_fires, .. }: api::History) -> Result<HistoryLimit, Invalid> {
+fn history(given: Option<api::History>, schedule: &Schedule, bounds: &Bounds) -> Result<HistoryLimit, Invalid> {
+    let api::History { max_age, max_fires, .. } = given.unwrap_or_default();
     let default = HistoryLimit::default();
-    Ok(HistoryLimit {
+    let limit = HistoryLimit {
         ms: duration_within("history.for", max_age, 1..=RETENTION_MS_MAX)?.unwrap_or(default.ms),
         fires: integer_within("history.max_fires", max_fires, 1..=HISTORY_FIRES_MAX)?.unwrap_or(default.fires),
-    })
+    };
+
+    let can_finish = !schedule.is_periodic() || bounds.end_ms.is_some() || bounds.runs_max > 0;
+    if limit == default && max_age.is_some() && can_finish {
+        return Ok(HistoryLimit::STATED_DEFAULT);
+    }
+    Ok(limit)
 }
 
 fn misfire(api::Misfire { policy, grace, .. }: api::Misfire, is_periodic: bool) -> Result<Misfire, Invalid> {

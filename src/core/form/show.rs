@@ -166,7 +166,11 @@ fn misfire(stored: Misfire) -> api::Misfire {
     shown
 }
 
-fn history(stored: HistoryLimit) -> api::History {
+fn history(mut stored: HistoryLimit) -> api::History {
+    if stored == HistoryLimit::STATED_DEFAULT {
+        stored = HistoryLimit::default();
+    }
+
     let mut shown = api::History::default().with_max_age(Duration::from_millis(stored.ms));
     shown.max_fires = Some(stored.fires);
     shown

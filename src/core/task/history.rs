@@ -76,6 +76,18 @@ impl Default for HistoryLimit {
 }
 
 impl HistoryLimit {
+    /// The default, if a client has stated it for a task that can finish. The default itself is not stored, so this
+    /// one is a millisecond longer.
+    pub(crate) const STATED_DEFAULT: Self = Self {
+        ms: HISTORY_MS + 1,
+        fires: HISTORY_FIRES,
+    };
+
+    /// Whether a client has set it. A finished task is then kept for that long.
+    pub(crate) fn is_stated(self) -> bool {
+        self != Self::default()
+    }
+
     pub fn pages(self) -> u32 {
         let pages = (self.fires as usize).div_ceil(HISTORY_PAGE_OUTCOMES);
         u32::try_from(pages).unwrap_or(u32::MAX)

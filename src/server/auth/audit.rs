@@ -1,27 +1,26 @@
 //! The audit log of this node: who has changed something, from where, with which result, and who was refused.
 //!
-//! Keeps the newest entries in memory for `v1/audit.rs`. The node writes all of them to files (`node/audit_file.rs`).
-//! `audit/trail.rs` collects what each request has done.
+//! Keeps the newest entries in memory (`audit/listed.rs`) for `v1/audit.rs`. The node writes all of them to files, and reads
+//! those again when it starts (`node/audit_file.rs`). `audit/trail.rs` collects what each request has done.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use hyper::header::HeaderName;
 use parking_lot::Mutex;
 use serde::Serialize;
-use serde_json::value::RawValue;
 use uuid::Uuid;
 
-use xcron_types::audit::AuditEntry;
-use xcron_types::id::Namespace;
+use listed::{Listed, NodePage, Search};
+use xcron_types::audit::{AuditEntry, AuditKind, MissingReason};
+use xcron_types::id::{Namespace, NodeId};
 use xcron_types::instant::rfc3339_ms;
 use xcron_types::json::Timestamp;
-use xcron_types::limits::AUDIT_ENTRIES_KEPT;
 
+pub(crate) mod listed;
 pub(crate) mod recurring;
 pub(crate) mod trail;
 
@@ -29,6 +28,9 @@ pub(crate) mod trail;
 const PATH_CHARS_MAX: usize = 256;
 const FILTER_CHARS_MAX: usize = 4_096;
 const PERSON_CHARS_MAX: usize = 128;
+/// After a start, a search waits this often for the files to be read. So does a stop for them to be written.
+const FILES_POLLS_MAX: u32 = 200;
+const FILES_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// The header in which a sign-on proxy names the person. Nothing but the audit log reads it.
 pub(crate) const PERSON: HeaderName = HeaderName::from_static("xcron-person");
 
@@ -53,29 +55,13 @@ pub struct Audit(Arc<Inner>);
 
 #[derive(Default)]
 struct Inner {
-    /// What was done, and what was refused. Anybody can be refused as often as they like: that must not displace what was done.
-    done: Part,
-    refused: Part,
-    forwarded: OnceLock<AuditSink>,
+    listed: Mutex<Listed>,
+    /// Why the entries from before the node's start are not listed.
+    missing: Mutex<Option<MissingReason>>,
+    sinks: OnceLock<AuditSinks>,
     logs_task_writes: AtomicBool,
     /// The tokens that may name a person.
     sign_on: OnceLock<Vec<String>>,
-    entries: AtomicU64,
-}
-
-#[derive(Default)]
-struct Part {
-    newest: Mutex<Newest>,
-    sink: OnceLock<AuditSink>,
-}
-
-/// The entries in memory.
-#[derive(Default)]
-struct Newest {
-    /// Those of each share with their numbers, the oldest first.
-    shares: BTreeMap<Arc<str>, VecDeque<(u64, Box<RawValue>)>>,
-    kept: usize,
-    omitted: u64,
 }
 
 /// Where the entries also go.
@@ -84,6 +70,8 @@ pub struct AuditSinks {
     pub refused: AuditSink,
     /// Takes the time at which a proxy has forwarded a request to a loopback node that needs no token, at most once a minute.
     pub forwarded: AuditSink,
+    /// Whether no entry waits to be written.
+    pub is_idle: Box<dyn Fn() -> bool + Send + Sync>,
 }
 
 impl fmt::Debug for Audit {
@@ -125,10 +113,30 @@ impl Audit {
     /// Also sends all further entries to `sinks`. With `logs_task_writes`, writes to tasks are recorded too.
     pub fn write_to(&self, sinks: AuditSinks, logs_task_writes: bool) {
         // A process has one data directory.
-        let _ = self.0.done.sink.set(sinks.done);
-        let _ = self.0.refused.sink.set(sinks.refused);
-        let _ = self.0.forwarded.set(sinks.forwarded);
+        let _ = self.0.sinks.set(sinks);
         self.0.logs_task_writes.store(logs_task_writes, Ordering::Relaxed);
+    }
+
+    /// Makes searches wait for [`Self::add_earlier`].
+    pub(crate) fn expect_earlier(&self) {
+        *self.0.missing.lock() = Some(MissingReason::Starting);
+    }
+
+    /// Lists the entries from before the node's start. `None` means that they could not be read.
+    pub(crate) fn add_earlier(&self, earlier: Option<Listed>) {
+        let Some(earlier) = earlier else {
+            *self.0.missing.lock() = Some(MissingReason::Unreadable);
+            return;
+        };
+        self.0.listed.lock().prepend(earlier);
+        *self.0.missing.lock() = None;
+    }
+
+    /// Waits for a limited time until every entry is written.
+    pub(crate) async fn flush(&self) {
+        if let Some(sinks) = self.0.sinks.get() {
+            wait_for_files(&sinks.is_idle).await;
+        }
     }
 
     /// Lets the tokens with these names say for whom they act.
@@ -159,14 +167,17 @@ impl Audit {
         self.0.logs_task_writes.load(Ordering::Relaxed)
     }
 
-    /// The newest entries as JSON, the latest first.
-    pub(crate) fn newest(&self) -> Vec<u8> {
-        let (done, refused) = (self.0.done.newest.lock(), self.0.refused.newest.lock());
-        let mut newest: Vec<_> = done.shares.values().chain(refused.shares.values()).flatten().collect();
-        newest.sort_unstable_by_key(|(number, _)| Reverse(*number));
-        let entries: Vec<&str> = newest.iter().map(|(_, entry)| entry.get()).collect();
-        let omitted = done.omitted + refused.omitted;
-        format!(r#"{{"entries":[{}],"omitted":{omitted}}}"#, entries.join(",")).into_bytes()
+    /// Searches the entries of this node, whose id is `node`.
+    pub(crate) async fn search(&self, node: NodeId, search: &Search) -> NodePage {
+        wait_for_files(|| *self.0.missing.lock() != Some(MissingReason::Starting)).await;
+        let missing = *self.0.missing.lock();
+
+        // The copy shares the entries. Searching it keeps no request from being recorded.
+        let listed = self.0.listed.lock().clone();
+        NodePage {
+            missing,
+            ..listed.search(node, search)
+        }
     }
 
     /// Records a request whose caller may not make it.
@@ -175,69 +186,91 @@ impl Audit {
             result: code.to_owned(),
             ..AuditedAction::default()
         };
-        self.record(&self.0.refused, details, status, &audited, now_ms);
+        self.add(AuditEntry {
+            kind: AuditKind::Refused,
+            ..entry_of(details, status, &audited, now_ms)
+        });
+    }
+
+    /// Records what an admitted request has done.
+    fn record(&self, details: &RequestDetails, status: u16, audited: &AuditedAction, now_ms: u64) {
+        let mut entry = entry_of(details, status, audited, now_ms);
+        entry.kind = kind_of(&entry);
+        // Reads and changes have one file, in which each share has its own room.
+        if entry.kind == AuditKind::Read {
+            entry.share.push_str(", reads");
+        }
+        self.add(entry);
     }
 
     /// Records that a proxy has forwarded a request to a loopback node that needs no token.
     pub(crate) fn record_forwarded(&self, now_ms: u64) {
-        if let Some(sink) = self.0.forwarded.get() {
-            sink(&rfc3339_ms(now_ms));
+        if let Some(sinks) = self.0.sinks.get() {
+            (sinks.forwarded)(&rfc3339_ms(now_ms));
         }
     }
 
-    fn record(&self, part: &Part, details: &RequestDetails, status: u16, audited: &AuditedAction, now_ms: u64) {
-        let from = |from: SocketAddr| match from.port() {
-            0 => from.ip().to_string(),
-            _ => from.to_string(),
-        };
-        let entry = AuditEntry {
-            at: Timestamp::from_millis(now_ms),
-            who: details.who.as_deref().map(str::to_owned),
-            from: details.from.map(from),
-            method: details.method.to_owned(),
-            path: truncated(&details.path, PATH_CHARS_MAX),
-            status,
-            request: details.request.to_string(),
-            what: audited.what.as_deref().map(str::to_owned),
-            namespace: details.namespace.as_ref().map(Namespace::to_string),
-            action: audited.action.unwrap_or(details.action).to_owned(),
-            task: audited.task.clone().or_else(|| details.task.clone()),
-            filter: audited
-                .filter
-                .as_deref()
-                .map(|filter| truncated(filter, FILTER_CHARS_MAX)),
-            operation: audited.operation.map(|id| id.to_string()),
-            result: audited.result.clone(),
-            tasks_done: audited.tasks.map(|(done, _)| done),
-            tasks_refused: audited.tasks.map(|(_, refused)| refused),
-            share: details.share.to_string(),
-        };
-        let line = serde_json::value::to_raw_value(&entry).expect("plain structs always encode");
-        if let Some(sink) = part.sink.get() {
-            sink(line.get());
+    fn add(&self, entry: AuditEntry) {
+        let line = serde_json::to_string(&entry).expect("plain structs always encode");
+
+        // The lock gives the file and the list the same order.
+        let mut listed = self.0.listed.lock();
+        match self.0.sinks.get() {
+            Some(sinks) if entry.kind == AuditKind::Refused => (sinks.refused)(&line),
+            Some(sinks) => (sinks.done)(&line),
+            None => {}
         }
-        let number = self.0.entries.fetch_add(1, Ordering::Relaxed);
-        part.newest.lock().add(&details.share, number, line);
+        listed.add(Arc::new(entry), line.len());
     }
 }
 
-impl Newest {
-    fn add(&mut self, share: &Arc<str>, number: u64, line: Box<RawValue>) {
-        self.shares.entry(share.clone()).or_default().push_back((number, line));
-        if self.kept < AUDIT_ENTRIES_KEPT {
-            self.kept += 1;
+async fn wait_for_files(is_done: impl Fn() -> bool) {
+    for _ in 0..FILES_POLLS_MAX {
+        if is_done() {
             return;
         }
-        let oldest = |entries: &VecDeque<(u64, _)>| Reverse(entries.front().map(|(number, _)| *number));
-        let shares = self.shares.iter_mut();
-        if let Some((largest, entries)) = shares.max_by_key(|(_, entries)| (entries.len(), oldest(entries))) {
-            entries.pop_front();
-            self.omitted += 1;
-            if entries.is_empty() {
-                let largest = largest.clone();
-                self.shares.remove(&largest);
-            }
-        }
+        tokio::time::sleep(FILES_POLL_INTERVAL).await;
+    }
+}
+
+/// The kind of an admitted request's entry.
+pub(crate) fn kind_of(entry: &AuditEntry) -> AuditKind {
+    // A continuous backup polls with `POST`.
+    if entry.method == "GET" || entry.action == "backupLog" || entry.result == trail::DRY_RUN {
+        AuditKind::Read
+    } else {
+        AuditKind::Change
+    }
+}
+
+fn entry_of(details: &RequestDetails, status: u16, audited: &AuditedAction, now_ms: u64) -> AuditEntry {
+    let from = |from: SocketAddr| match from.port() {
+        0 => from.ip().to_string(),
+        _ => from.to_string(),
+    };
+    AuditEntry {
+        at: Timestamp::from_millis(now_ms),
+        kind: AuditKind::Change,
+        node: None,
+        who: details.who.as_deref().map(str::to_owned),
+        from: details.from.map(from),
+        method: details.method.to_owned(),
+        path: truncated(&details.path, PATH_CHARS_MAX),
+        status,
+        request: details.request.to_string(),
+        what: audited.what.as_deref().map(str::to_owned),
+        namespace: details.namespace.as_ref().map(Namespace::to_string),
+        action: audited.action.unwrap_or(details.action).to_owned(),
+        task: audited.task.clone().or_else(|| details.task.clone()),
+        filter: audited
+            .filter
+            .as_deref()
+            .map(|filter| truncated(filter, FILTER_CHARS_MAX)),
+        operation: audited.operation.map(|id| id.to_string()),
+        result: audited.result.clone(),
+        tasks_done: audited.tasks.map(|(done, _)| done),
+        tasks_refused: audited.tasks.map(|(_, refused)| refused),
+        share: details.share.to_string(),
     }
 }
 

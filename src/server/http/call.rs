@@ -86,8 +86,10 @@ pub(crate) async fn write_with<'a>(
     words: &ErrorWording,
     send: impl FnOnce(intent::Request) -> BoxFuture<'a, CallResult<Written>>,
 ) -> Result<Written, ApiError> {
+    let mut revision_before = None;
     if recurring::is_watched() && recurring::is_about_recurring_task(api, limit, &id, &intent).await {
         recurring::note(&id);
+        revision_before = Box::pin(recurring::revision_before_put(api, limit, &id, &intent)).await;
     }
 
     let begun = AuditedWrite::begin(&id);
@@ -118,6 +120,12 @@ pub(crate) async fn write_with<'a>(
     if let (Err(error), Some(namespace)) = (&written, created_in) {
         let clients = &api.foresight.clients;
         clients.note_refused_create(&namespace, &error.code, api.clock.wall_ms());
+    }
+    if let Ok(written) = &written
+        && !written.is_new
+        && revision_before == Some(written.revision)
+    {
+        recurring::forget();
     }
     begun.end(written)
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 
+use crate::Audit;
 use crate::foresight::Foresight;
 use crate::node::metrics::AllMetrics;
 use crate::node::outdated_peers;
@@ -46,6 +47,7 @@ pub(super) struct ActivitySources {
     pub(super) metrics: Arc<AllMetrics>,
     pub(super) deliver: Arc<dyn Deliver>,
     pub(super) messenger: Arc<dyn Messenger>,
+    pub(super) audit: Audit,
 }
 
 impl ActivitySources {
@@ -70,6 +72,16 @@ fn risk(cause: &str, message: String) -> HealthFinding {
 }
 
 impl OwnActivity for ActivitySources {
+    fn search_audit_log<'a>(&'a self, search: &'a str) -> BoxFuture<'a, String> {
+        Box::pin(async move {
+            let Ok(search) = serde_json::from_str(search) else {
+                return String::new();
+            };
+            let page = self.audit.search(self.groups.node(), &search).await;
+            serde_json::to_string(&page).expect("plain structs always encode")
+        })
+    }
+
     fn findings(&self) -> Vec<HealthFinding> {
         let expiry_secs = self.metrics.api.certificate_expiry.get().unsigned_abs();
         let own = [

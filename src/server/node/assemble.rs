@@ -348,6 +348,7 @@ fn part_in_cluster<P>(
             metrics: world.metrics.clone(),
             deliver: world.deliver.clone(),
             messenger: world.messenger.clone(),
+            audit: world.audit.clone(),
         })),
         remembered: Arc::new(move || memory.as_ref().map(Memory::addresses).unwrap_or_default()),
         foreign: world.peers.as_ref().and_then(|peers| peers.foreign.clone()),

@@ -11,7 +11,7 @@ use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
 use crate::config::Config;
-use crate::node::audit_file::audit_files;
+use crate::node::audit_file::keep_in_files;
 use crate::node::bootstrap::{self, Bootstrap, Bootstrapped, PeerAccess};
 use crate::node::damage::needs_rejoin;
 use crate::node::error::NodeError;
@@ -75,8 +75,7 @@ impl World<TcpListener> {
         let _ = basics.secret.set(secret.clone());
         format1::migrate(data.clone(), DiskOf(config.data.clone())).await?;
         let known_secret = secret.clone();
-        let sinks = audit_files(&config.data).map_err(NodeError::Audit)?;
-        audit.write_to(sinks, config.audit_writes);
+        keep_in_files(&audit, &config.data, config.audit_writes).map_err(NodeError::Audit)?;
         audit.trust(&config.sign_on_tokens);
         let waiting = prepared(waiting, config, &data, &secret);
         let options = deliver_options(config)?;
@@ -109,6 +108,7 @@ impl World<TcpListener> {
             clock,
             entropy,
             metrics,
+            audit,
             watchdog: Some(deliver.clone()),
             deliver: Arc::new(deliver),
             messenger,

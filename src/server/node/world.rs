@@ -58,6 +58,8 @@ pub struct World<P> {
     pub clock: Arc<dyn Clock>,
     pub entropy: Arc<dyn Entropy>,
     pub metrics: Arc<AllMetrics>,
+    /// The audit log, which other nodes may search.
+    pub audit: Audit,
     /// Sends the callbacks.
     pub deliver: Arc<dyn Deliver>,
     /// Sends the messages of alert rules.

@@ -90,7 +90,7 @@ object! {
         owner: Option<String> => String,
         /// How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`.
         retention: Option<Duration> => Duration,
-        /// How much run history the task keeps.
+        /// How much run history the task keeps. If it is set, a finished task is kept at least that long.
         history: Option<History> => HistoryPatch,
         /// Runs the task once for each hour, day, business day, week or month.
         period: Option<PeriodPolicy> => PeriodPolicyPatch,

@@ -15,6 +15,7 @@ use crate::auth::audit::AuditedAction;
 use crate::auth::audit::trail::Trail;
 use crate::http::call::within;
 use xcron_core::intent::{Intent, Request};
+use xcron_core::task::Life;
 use xcron_types::id::TaskId;
 
 tokio::task_local! {
@@ -80,6 +81,30 @@ pub(crate) fn is_watched() -> bool {
 
 pub(crate) fn note(id: &TaskId) {
     WRITTEN.with(|written| written.set(Some(id.clone())));
+}
+
+/// Takes back a [`note`], because the write has changed nothing.
+pub(crate) fn forget() {
+    WRITTEN.with(|written| written.set(None));
+}
+
+/// The revision of the recurring task that a `PUT` is about to replace. If the task keeps it, nothing has changed.
+///
+/// The SDKs put their tasks every minute, and those entries would push out the real changes.
+pub(crate) async fn revision_before_put(
+    api: &ApiState,
+    timeout: Option<Duration>,
+    id: &TaskId,
+    intent: &Intent,
+) -> Option<u32> {
+    let is_put = matches!(intent.bare(), Intent::Put(..) | Intent::Arm(..));
+    if !is_put || api.tasks.is_recurring_here(id) == Some(false) {
+        return None;
+    }
+
+    let stored = within(timeout.map(|timeout| timeout / 4), api.tasks.stored_state(id.clone())).await;
+    let state = stored?.ok()??;
+    (state.life == Life::Pending).then_some(state.revision)
 }
 
 /// Whether the task is recurring before or after the write. Asks the leader only if this node has no replica, and the

@@ -121,7 +121,7 @@ impl Inner {
         let Self {
             audit, details, clock, ..
         } = self;
-        audit.record(&audit.0.done, details, status, action, clock.wall_ms());
+        audit.record(details, status, action, clock.wall_ms());
     }
 }
 

@@ -105,6 +105,7 @@ async fn start_for_teams(limits: ServeLimits, tasks: FakeTasks, per_second: u32)
         done: nowhere(),
         refused: nowhere(),
         forwarded: nowhere(),
+        is_idle: Box::new(|| true),
     };
     let (audit, (stop, stopped)) = (parts.audit.clone(), oneshot::channel::<()>());
     audit.write_to(sinks, true);

@@ -1,17 +1,33 @@
 //! What the audit log says of each kind of write.
 
+use futures_util::FutureExt;
 use serde_json::{Value, json};
 
 use super::*;
+use crate::auth::audit::listed::Search;
 use xcron_cluster::router::Failed;
 use xcron_core::task::testing::{once, task, view};
-use xcron_types::limits::AUDIT_ENTRIES_KEPT;
+use xcron_types::audit::AuditFilter;
+use xcron_types::limits::AUDIT_CHANGES_KEPT;
 
 const TASK: &str = r#"{"id":"new","schedule":{"after":"1h"},"callback":{"url":"http://h/"}}"#;
 const FAR_MS: u64 = 4_000_000_000_000;
 
 fn listed(audit: &Audit) -> Value {
-    serde_json::from_slice(&audit.newest()).expect("JSON")
+    let mut search = Search {
+        filter: AuditFilter::default(),
+        before: None,
+        limit: usize::MAX,
+    };
+    let mut entries = Vec::new();
+    loop {
+        let page = audit.search(1, &search).now_or_never().expect("no file is read");
+        search.before = page.entries.last().map(|(position, _)| *position);
+        entries.extend(page.entries.into_iter().map(|(_, entry)| entry));
+        if !page.has_more {
+            return json!({"entries": entries, "omitted": page.omitted});
+        }
+    }
 }
 
 /// The entries in their order, each as `namespace action task-or-filter result status`.
@@ -136,15 +152,16 @@ async fn a_flood_pushes_out_only_its_own_entries() {
         let items = format!("[{}]", vec![r#"{"delete":"t"}"#; count].join(","));
         let request = last("POST /v1/tasks:batch", &bearer(token), &items);
         server.exchange(request.as_bytes()).await;
-        let (lines, omitted) = (lines(&audit), listed(&audit)["omitted"].as_u64());
-        let of_b = lines.iter().filter(|line| line.starts_with("b ")).count();
-        (lines.len(), of_b, omitted)
+        let listed = listed(&audit);
+        let entries = listed["entries"].as_array().expect("a list");
+        let of_b = entries.iter().filter(|entry| entry["namespace"] == "b").count();
+        (entries.len(), of_b, listed["omitted"].as_u64())
     };
     // The batch itself has an entry too.
     assert_eq!(deletes("b", 9).await, (10, 10, Some(0)));
-    let full = deletes("a", AUDIT_ENTRIES_KEPT - 11).await;
-    assert_eq!(full, (AUDIT_ENTRIES_KEPT, 10, Some(0)));
-    assert_eq!(deletes("a", 0).await, (AUDIT_ENTRIES_KEPT, 10, Some(1)));
-    let flooded = deletes("a", 10 * AUDIT_ENTRIES_KEPT).await;
-    assert_eq!(flooded, (AUDIT_ENTRIES_KEPT, 10, Some(10_002)));
+    let full = deletes("a", AUDIT_CHANGES_KEPT - 11).await;
+    assert_eq!(full, (AUDIT_CHANGES_KEPT, 10, Some(0)));
+    assert_eq!(deletes("a", 0).await, (AUDIT_CHANGES_KEPT, 10, Some(1)));
+    let flooded = deletes("a", AUDIT_CHANGES_KEPT).await;
+    assert_eq!(flooded, (AUDIT_CHANGES_KEPT, 10, Some(10_002)));
 }
