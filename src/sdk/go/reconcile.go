@@ -153,6 +153,10 @@ func (r *reconciliation) diagnose(task *Task, latestMs int64) repair {
 	}
 }
 
+func hasEndedCleanly(task *Task) bool {
+	return task != nil && task.Status != "pending" && len(task.Retrying) == 0 && openFailure(task) == ""
+}
+
 // openFailure returns the id of a failed run that can be sent again, or "".
 func openFailure(task *Task) string {
 	for _, outcome := range slices.Backward(task.Outcomes) {
@@ -178,10 +182,14 @@ type repairPlan struct {
 	changes  map[timerRow]timerRow
 	lost     []timerRow
 	redrives []Object
+	// isProof marks the lost timers whose task has ended, and keeps a history. Its handler may have just committed.
+	isProof map[timerRow]bool
+	// obsolete has the old rows of the timers that got a new task, except those whose old task is a proof.
+	obsolete []timerRow
 }
 
 func (r *reconciliation) repairPage(ctx context.Context, unconfirmed, overdue []timerRow) (hasProgressed bool, err error) {
-	plan := &repairPlan{changes: map[timerRow]timerRow{}}
+	plan := &repairPlan{changes: map[timerRow]timerRow{}, isProof: map[timerRow]bool{}}
 	r.confirm(ctx, unconfirmed, plan)
 	for _, timer := range overdue {
 		if time.Now().Before(r.deadline) {
@@ -197,12 +205,12 @@ func (r *reconciliation) repairPage(ctx context.Context, unconfirmed, overdue []
 		r.failure = cmp.Or(err, r.failure)
 	}
 
-	stored, err := bookkeepResult(ctx, r.db, func(s session) (storedPage, error) { return r.store(s, plan.changes) })
+	hasProgressed, err = bookkeepResult(ctx, r.db, func(s session) (bool, error) { return r.store(s, plan.changes) })
 	if err != nil {
 		return false, err
 	}
 	// Replaced tasks are deleted, so that no open failure outlives a timer that has run.
-	return stored.hasProgressed, r.tasks.delete(ctx, stored.replaced)
+	return hasProgressed, r.tasks.delete(ctx, plan.obsolete)
 }
 
 // confirm creates tasks under the ids that they usually have already. That takes one request, and reading them many.
@@ -242,6 +250,7 @@ func (r *reconciliation) inspect(ctx context.Context, timer timerRow, plan *repa
 	case repairReplace:
 		plan.changes[timer] = unrepaired
 		plan.lost = append(plan.lost, timer)
+		plan.isProof[timer] = timer.hasHistory() && hasEndedCleanly(task)
 	}
 }
 
@@ -270,26 +279,20 @@ func (r *reconciliation) replaceLost(ctx context.Context, plan *repairPlan) erro
 			continue
 		}
 		plan.changes[lost[index]] = renewed[index]
+		if !plan.isProof[lost[index]] {
+			plan.obsolete = append(plan.obsolete, lost[index])
+		}
 	}
 	return nil
 }
 
-type storedPage struct {
-	// hasProgressed is false if no row could be locked.
-	hasProgressed bool
-	// replaced has the old versions of the rows that now have a new task. It lacks a timer that has run meanwhile,
-	// whose old task has the proof of that.
-	replaced []timerRow
-}
-
-// store changes the rows that nobody else has changed or locked.
-func (r *reconciliation) store(s session, changes map[timerRow]timerRow) (storedPage, error) {
+// store changes the rows that nobody else has changed or locked, and reports whether it could lock any.
+func (r *reconciliation) store(s session, changes map[timerRow]timerRow) (bool, error) {
 	locked, err := r.table.tryLock(s, idsOf(slices.Collect(maps.Keys(changes)))...)
 	if err != nil {
-		return storedPage{}, err
+		return false, err
 	}
 
-	stored := storedPage{hasProgressed: len(locked) > 0}
 	checks := map[string]int64{}
 	for _, timer := range locked {
 		changed, isAsRead := changes[timer]
@@ -303,11 +306,10 @@ func (r *reconciliation) store(s session, changes map[timerRow]timerRow) (stored
 			checks[timer.id] = changed.checkMs
 		default:
 			err = r.table.update(s, changed)
-			stored.replaced = append(stored.replaced, timer)
 		}
 		if err != nil {
-			return storedPage{}, err
+			return false, err
 		}
 	}
-	return stored, r.table.setChecks(s, checks)
+	return len(locked) > 0, r.table.setChecks(s, checks)
 }

@@ -51,6 +51,12 @@ func (row timerRow) parse() (timerDefinition, error) {
 	return definition, err
 }
 
+func (row timerRow) hasHistory() bool {
+	// A timer whose definition cannot be read has never had a task.
+	definition, _ := row.parse()
+	return definition.History != nil
+}
+
 func idsOf(rows []timerRow) []any {
 	var ids []any
 	for _, row := range rows {

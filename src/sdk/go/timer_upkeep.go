@@ -68,10 +68,9 @@ func (t *timers) discard(timer timerRow) {
 		return
 	}
 
-	// A timer whose definition cannot be read has never had a task.
-	definition, _ := timer.parse()
-	timer.definition = ""
-	offer(t.obsolete, obsoleteTask{timer: timer, queuedAt: time.Now(), hasHistory: definition.History != nil})
+	task := obsoleteTask{timer: timer, queuedAt: time.Now(), hasHistory: timer.hasHistory()}
+	task.timer.definition = ""
+	offer(t.obsolete, task)
 }
 
 // deleteObsolete reads the rows to see which cancellations have committed, because Go's transactions have no hook.

@@ -37,6 +37,8 @@ final class Reconciliation {
      * next call tries them again.
      */
     private final Set<String> failedKeys = ConcurrentHashMap.newKeySet();
+    /** The tasks that have ended, and keep a history. They are not deleted: their handler may have just committed. */
+    private final Set<String> proofs = ConcurrentHashMap.newKeySet();
     private volatile String failure;
 
     Reconciliation(InternalTransactions database, Table<TimerRow> table, TimerTasks tasks, Duration every,
@@ -94,10 +96,10 @@ final class Reconciliation {
         }
 
         List<TimerRow> replaced = replaceTasks(lost);
-        List<TimerRow> updated = database.onPrimary(table, tx -> planNextChecks(tx, checked, replaced));
-        // A timer that has run meanwhile keeps its old task, which has the proof of that.
-        tasks.delete(replaced.stream().filter(updated::contains).toList());
-        return !updated.isEmpty() || !database.onPrimary(table, tx -> table.due(tx, beganMs)).equals(page);
+        boolean hasProgressed = database.onPrimary(table,
+                tx -> planNextChecks(tx, checked, replaced) || !table.due(tx, beganMs).equals(page));
+        tasks.delete(replaced.stream().filter(timer -> !proofs.contains(timer.taskId())).toList());
+        return hasProgressed;
     }
 
     private void check(TimerRow timer, Set<TimerRow> checked, Set<TimerRow> lost) {
@@ -134,9 +136,8 @@ final class Reconciliation {
                 fail(key, "xcron has refused the timer \"" + key + "\": " + problem.detail()));
     }
 
-    /** Updates the checked rows that are unchanged and unlocked, and returns them as they were. */
-    private List<TimerRow> planNextChecks(Connection tx, Set<TimerRow> checked, List<TimerRow> replaced)
-            throws SQLException {
+    /** Updates the checked rows that are unchanged and unlocked, and returns whether there were any. */
+    private boolean planNextChecks(Connection tx, Set<TimerRow> checked, List<TimerRow> replaced) throws SQLException {
         List<TimerRow> locked = table.tryLock(tx, Table.ids(checked)).stream().filter(checked::contains).toList();
 
         List<TimerRow> updated = new ArrayList<>();
@@ -151,7 +152,7 @@ final class Reconciliation {
         }
 
         table.updateAll(tx, updated);
-        return locked;
+        return !locked.isEmpty();
     }
 
     private void fail(String key, String reason) {
@@ -162,6 +163,10 @@ final class Reconciliation {
     /** Asks for another attempt if the timer's task needs one. Returns false if the timer needs a new task. */
     private boolean keepTaskGoing(TimerRow timer) {
         JsonNode task = tasks.client().get(timer.taskId()).orElseGet(Json::object);
+        if (timer.hasHistory() && hasEndedCleanly(task)) {
+            proofs.add(timer.taskId());
+        }
+
         if (task.hasNonNull("paused")) {
             return true;
         }
@@ -184,6 +189,12 @@ final class Reconciliation {
             }
         }
         return false;
+    }
+
+    private static boolean hasEndedCleanly(JsonNode task) {
+        boolean hasOpenFailure = task.path("outcomes").findValues("open").stream().anyMatch(JsonNode::asBoolean);
+        boolean isActive = task.path("status").asText().equals("pending") || !task.path("retrying").isEmpty();
+        return !task.isEmpty() && !isActive && !hasOpenFailure;
     }
 
     private static boolean isAfter(JsonNode time, long ms) {
