@@ -28,10 +28,17 @@ python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/
     not_run 'the Python SDK needs python3, 3.11 or newer, with venv'
 export RUFF_NO_CACHE=true PIP_ROOT_USER_ACTION=ignore
 pip() { timeout 240 "$tools/venv/bin/python" -m pip --disable-pip-version-check --quiet "$@"; }
-wanted=$(python3 -VV && echo "$tools" && cat tools/requirements.txt)
+requirements=$(cat tools/requirements.txt)
+# mysqlclient has no wheels for Linux.
+if ! { pkg-config --exists libmariadb || pkg-config --exists mysqlclient; } 2>/dev/null; then
+    echo "NOT RUN: the tests with mysqlclient need pkg-config and the headers of MariaDB's client (libmariadb-dev)"
+    requirements=$(grep -v '^mysqlclient=' <<<"$requirements")
+fi
+wanted=$(python3 -VV && echo "$tools" && echo "$requirements")
 if [ "$wanted" != "$(cat "$tools/venv/installed" 2>/dev/null)" ]; then
     python3 -m venv --clear "$tools/venv"
-    if ! pip install --no-compile -r tools/requirements.txt; then
+    echo "$requirements" >"$tools/venv/requirements.txt"
+    if ! pip install --no-compile -r "$tools/venv/requirements.txt"; then
         # If the registry responds, the requirements are at fault.
         pip index versions --retries 0 httpx >/dev/null 2>&1 && exit 1
         not_run 'the tools of the Python SDK need PyPI'

@@ -9,18 +9,20 @@ from matrix import tool
 from world import APP, DATABASE, STACK, World
 
 RECEIVER = {"callbacks", "failover", "jobs"}
-TIMERS = {"capacity", "protocol", "store", "timers", "trial", "wakeups"}
+TIMERS = {"capacity", "protocol", "queue", "store", "timers", "trial", "wakeups"}
 # These topics restart the application for each test, which takes too long for the gate.
-RESTARTS = {"limits", "moves"}
+RESTARTS = {"crashes", "limits", "moves"}
 DRILLS = {"stuck", "trial"}
 
 
 def server_topics() -> set[str]:
-    """Returns the topics that put a proxy in front of the database."""
+    """Returns the topics in which the database stalls, or has a proxy in front of it."""
     if DATABASE == "sqlite":
         return set()
+
+    topics = {"silence", "stalls"} if STACK.cancels_statements else {"silence"}
     has_proxy = DATABASE == "mariadb" or (DATABASE == "postgresql" and tool("pgpool"))
-    return {"silence", "split_reads"} if has_proxy else {"silence"}
+    return topics | {"split_reads"} if has_proxy else topics
 
 
 def topics_of(mode: str) -> set[str]:

@@ -68,7 +68,7 @@ class Relay(Listener):
 
     def __init__(self, database: Database) -> None:
         self.pinning: set[bytes] = set()
-        # A connection goes silent as soon as it sends these bytes.
+        # A connection goes silent as soon as it sends bytes that match this pattern.
         self.trap: bytes | None = None
         self.trapped: list[socket.socket] = []
         self._failovers = 0
@@ -104,7 +104,7 @@ class Relay(Listener):
                     continue
 
                 self.pinning.update(PINNING.findall(data))
-                if self.trap and self.trap in data:
+                if self.trap and re.search(self.trap, data):
                     self.trapped.append(client)
                     return True
                 server.sendall(data)

@@ -59,6 +59,21 @@ class Database:
     def has_stamp(self, stamp: str) -> bool:
         return bool(self(f"SELECT id FROM xcron_runs WHERE id = 'xcron-database-{stamp}'"))
 
+    @contextmanager
+    def locking(self, table: str) -> Iterator[None]:
+        """Makes every statement on the table wait, as a migration does. Not for SQLite."""
+        with closing(connect(self.url)) as migration:
+            is_mysql = self.url.startswith("mysql")
+            migration.cursor().execute(f"LOCK TABLES {table} WRITE" if is_mysql else f"LOCK TABLE {table}")
+            yield
+
+    def waiting_statements(self, table: str = "xcron_timers") -> list[str]:
+        """Returns the statements that wait in the server for a table's lock."""
+        select = "SELECT query FROM pg_stat_activity WHERE wait_event_type = 'Lock'"
+        if self.url.startswith("mysql"):
+            select = "SELECT info FROM information_schema.processlist WHERE state = 'Waiting for table metadata lock'"
+        return [statement for (statement,) in self(select) if table in (statement or "")]
+
     def create_tables(self) -> None:
         for statement in [*self.schema, "CREATE TABLE effects (name VARCHAR(255), what VARCHAR(16))"]:
             self(statement)

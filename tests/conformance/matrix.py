@@ -7,6 +7,7 @@ import subprocess
 import sys
 import tomllib
 from dataclasses import dataclass, field
+from importlib.util import find_spec
 from pathlib import Path
 
 TARGET = Path(os.environ["CARGO_TARGET_DIR"])
@@ -24,6 +25,8 @@ class Stack:
     drills_only: bool = False
     has_timers: bool = True
     offers_batches: bool = False
+    cancels_statements: bool = True
+    closes_connections: bool = True
     env: dict[str, str] = field(default_factory=dict)
 
 
@@ -75,6 +78,8 @@ def main(mode: str, *chosen: str) -> None:
             print(f"NOT RUN: the conformance of {pair} needs a {database} server on the PATH")
         elif not (TARGET / STACKS[name].built).exists():
             print(f"NOT RUN: the conformance of {pair} needs {STACKS[name].built}, which scripts/check.sh builds")
+        elif database in ("mariadb", "mysql") and "{python}" in STACKS[name].command and not find_spec("MySQLdb"):
+            print(f"NOT RUN: the conformance of {pair} needs mysqlclient, which scripts/sdk-python.sh builds")
         else:
             print(pair)
             if mode in ("full", "servers") and database == "postgresql" and not tool("pgpool"):

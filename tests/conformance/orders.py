@@ -1,5 +1,8 @@
 """Steps that the tests of timers share."""
 
+import time
+import uuid
+from datetime import datetime
 from typing import Any
 
 import httpx
@@ -22,6 +25,32 @@ def armed(world: World, name: str, **order: object) -> str:
 
     eventually(is_armed)
     return world.sql.task_of(name)
+
+
+def place_without_waiting(world: World) -> str:
+    """Places orders until `schedule` leaves one's task to the queue, and returns that one's name. Needs `unaided`."""
+
+    def place() -> str | None:
+        name = uuid.uuid4().hex
+        world.post("/place", name=name, after_ms=HOUR).raise_for_status()
+        if next_check_ms(world, name):
+            return None
+
+        # While xcron counts as down, nothing is queued.
+        for _ in range(20):
+            if list(world.client.list_tasks(search=name)):
+                return name
+            time.sleep(0.1)
+        return None
+
+    return eventually(place)
+
+
+def is_due_in_time(world: World, name: str) -> bool:
+    """Whether the timer's task is due with its row. A request on a busy machine may add up to a minute."""
+    ((due_ms,),) = world.sql(f"SELECT due_ms FROM xcron_timers WHERE id = '{name}'")
+    task_due = datetime.fromisoformat(world.client.get_task(world.sql.task_of(name))["next_due_at"])
+    return -10 < task_due.timestamp() * 1000 - due_ms < 60_000
 
 
 def callback_body(world: World, name: str, **order: object) -> dict[str, Any]:

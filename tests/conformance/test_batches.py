@@ -1,6 +1,7 @@
 """An SDK that offers batches runs each timer of one alone, and lists all that it has not committed."""
 
 import json
+import time
 import uuid
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -13,6 +14,8 @@ from support import PATIENCE, eventually, signed
 from orders import callback_body
 from test_capacity import DEFAULT_LIMIT
 from world import World
+
+BATCH_SECS_MAX = 0.5
 
 
 @pytest.fixture(scope="module")
@@ -64,15 +67,18 @@ def test_the_retry_of_a_task_with_its_own_batch_setting_can_end(world: World, na
     assert send_batch(world, [call], attempt=2).json() == {"failed": []}
 
 
-def test_a_hung_handler_does_not_hold_back_the_response(world: World, name: str, gate: Path) -> None:
-    hung = callback_body(world, f"{name}-hung", then={"name": f"{name}-work", "gate": str(gate)})
+def test_a_batch_waits_for_its_slow_timer_and_starts_no_other(
+    world: World, name: str, gate: Path, pool: ThreadPoolExecutor
+) -> None:
+    slow = callback_body(world, f"{name}-slow", then={"name": f"{name}-work", "gate": str(gate)})
+    sending = pool.submit(send_batch, world, [slow, callback_body(world, name)])
+    eventually(lambda: world.events(f"{name}-work"))
 
-    response = send_batch(world, [hung, callback_body(world, name)])
-
-    assert response.json() == {"failed": [f"{name}-hung", name]}
+    time.sleep(BATCH_SECS_MAX + 0.1)
     gate.touch()
-    eventually(lambda: not world.sql.task_of(f"{name}-hung"))
-    assert world.sql.effects(name) == ["placed"]
+
+    assert sending.result().json() == {"failed": [name]}
+    assert (world.sql.effects(f"{name}-slow"), world.sql.effects(name)) == (["placed", "released"], ["placed"])
 
 
 def test_a_full_process_declines_a_batch(world: World, name: str, gate: Path, pool: ThreadPoolExecutor) -> None:

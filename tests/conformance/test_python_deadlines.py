@@ -16,7 +16,7 @@ from support import PATIENCE
 from xcron._transactions import Transactions
 from xcron.testing import offline
 
-from apps.drivers import connect
+from apps.drivers import connect, drivers_of
 from database_proxies import Relay
 from python_shop import HOUR, Shop
 from test_python_commits import ASYNC_DRIVER, execute
@@ -82,11 +82,12 @@ if DATABASE != "sqlite":
         with timers, offline(timers) as fire:
             assert asyncio.run(fire_twice(fire)) is False
 
+    @pytest.mark.parametrize("driver", drivers_of(DATABASE))
     def test_a_checkout_gives_up_on_a_silent_connection(
-        shop: Shop, relay: Relay, monkeypatch: pytest.MonkeyPatch
+        shop: Shop, relay: Relay, monkeypatch: pytest.MonkeyPatch, driver: str
     ) -> None:
         monkeypatch.setattr("xcron._connection.CALLER_SECS", 0.1)
-        tx = connect(relay.front.url)
+        tx = connect(relay.front.url, driver=driver)
         relay.fail_over()
 
         with pytest.raises(xcron.XcronError, match="did not respond"):

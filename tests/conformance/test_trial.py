@@ -2,13 +2,16 @@
 
 import math
 import os
+import signal
+import time
 
 from support import PATIENCE
 
-from customers import Customers
+from customers import IS_GATE, Customers
 
 ORDERS = int(os.environ.get("CONFORMANCE_ORDERS", "150"))
 ORDERS_PER_STEP = math.ceil(ORDERS / 7)
+FREEZE_SECS = 6
 
 
 def test_each_order_is_paid_or_released_once(world, record):
@@ -20,6 +23,10 @@ def test_each_order_is_paid_or_released_once(world, record):
             app.kill()
             customers.wait_for_orders(ORDERS_PER_STEP)
             world.start_apps()
+        for app in [] if IS_GATE else world.apps:
+            app.signal(signal.SIGSTOP)
+            time.sleep(FREEZE_SECS)
+            app.signal(signal.SIGCONT)
         with world.outage():
             customers.wait_for_orders(ORDERS_PER_STEP)
         # A rolling deploy.

@@ -2,14 +2,13 @@
 
 import re
 import time
-import uuid
 
 import pytest
 from support import eventually
 
 from databases import digest
-from orders import HOUR, armed, callback_body, found_nothing, next_check_ms
-from world import DATABASE, World
+from orders import HOUR, armed, callback_body, found_nothing, is_released
+from world import World
 
 NEVER_MS = 253402300799000
 DAY_MS = 24 * HOUR
@@ -37,6 +36,14 @@ def test_a_task_has_the_digest_of_its_key_as_a_label(world: World, name: str) ->
     assert world.client.get_task(armed(world, key))["labels"] == {"xcron-key": digest(key)}
 
 
+def test_a_timer_with_history_is_found_after_its_run(world: World, name: str) -> None:
+    world.post("/place", name=name, after_ms=0, history_ms=90 * DAY_MS).raise_for_status()
+    assert is_released(world, name)
+
+    (task,) = eventually(lambda: list(world.client.list_tasks(label=f"xcron-key={digest(name)}", health="succeeded")))
+    assert task["history"]["for"] == "90d"
+
+
 def test_a_new_application_has_no_fixed_limit(world: World, reconciler: str) -> None:
     assert world.client.get_task(reconciler)["labels"] == {"xcron-default-limit": "none"}
     assert world.timers_limit() is None
@@ -48,15 +55,17 @@ def test_retries_are_persistent_by_default(world: World, name: str) -> None:
 
 def test_a_replacement_has_the_options_of_the_first_task(world: World, name: str) -> None:
     world.reconcile()
-    first = world.client.get_task(armed(world, name, flow="own", retry="none", overdue_after_ms=120_000))
+    options = {"flow": "own", "retry": "none", "overdue_after_ms": 120_000, "history_ms": 90 * DAY_MS}
+    first = world.client.get_task(armed(world, name, **options))
 
     world.client.delete_task(first["id"])
-    world.sql(f"UPDATE xcron_timers SET check_ms = 0 WHERE id = '{name}'")
+    world.sql(f"UPDATE xcron_timers SET check_ms = 1 WHERE id = '{name}'")
     world.reconcile()
-    eventually(lambda: next_check_ms(world, name))
+    eventually(lambda: world.sql.task_of(name) != first["id"])
 
     for task in first, world.client.get_task(world.sql.task_of(name)):
         assert (task["flow"], task["retry"]["max_attempts"], task["overdue_after"]) == ("own", 1, "2m")
+        assert task["history"]["for"] == "90d"
         stamp = task["callback"]["body"]["database"]
         assert task["callback"]["body"] == first["callback"]["body"] | {"own_flow": True, "database": stamp}
         assert world.sql.has_stamp(stamp)
@@ -143,20 +152,3 @@ def test_a_callback_that_finds_its_token_runs_whatever_its_database(world: World
     body = callback_body(world, name) | {"database": unknown_stamp()}
 
     assert (world.call_timers(**body).status_code, world.sql.effects(name)) == (200, ["placed", "released"])
-
-
-if DATABASE == "sqlite":
-
-    def test_a_distant_timer_gets_its_task_outside_the_transaction(world: World, unaided: None) -> None:
-        def place_without_waiting() -> str | None:
-            """The first `schedule` after each setup still waits for xcron."""
-            name = uuid.uuid4().hex
-            world.post("/place", name=name, after_ms=HOUR).raise_for_status()
-            return None if next_check_ms(world, name) else name
-
-        name = eventually(place_without_waiting)
-        task = eventually(lambda: next(world.client.list_tasks(search=name), None))
-
-        world.reconcile()
-        eventually(lambda: next_check_ms(world, name))
-        assert world.sql.task_of(name) == task["id"]

@@ -4,7 +4,6 @@ import json
 from contextlib import contextmanager, nullcontext
 from urllib.parse import urlsplit
 
-import pymysql
 from django.conf import settings
 from django.core.wsgi import get_wsgi_application
 from django.db import connection, transaction
@@ -14,7 +13,6 @@ from django.views.decorators.csrf import csrf_exempt
 from shop import POOL_SIZE, URL, Shop
 from xcron.django import callback, database, long_job
 
-pymysql.install_as_MySQLdb()
 url = urlsplit(URL)
 default = {"NAME": url.path[1:], "USER": "root", "HOST": url.hostname, "PORT": url.port, "CONN_MAX_AGE": 60}
 default |= {"ENGINE": "django.db.backends." + url.scheme.replace("sqlite", "sqlite3"), "ATOMIC_REQUESTS": True}

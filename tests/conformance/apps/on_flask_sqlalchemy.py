@@ -7,7 +7,7 @@ import flask
 from shop import ADD_EFFECT, ENGINE_OPTIONS, Shop, recipe
 from xcron.flask import database
 
-drivers = {"postgresql": "psycopg", "mysql": "pymysql", "sqlite": "pysqlite"}
+drivers = {"postgresql": "psycopg2", "mysql": "mysqldb", "sqlite": "pysqlite"}
 names = recipe("flask_shop.py", drivers, {"SQLAlchemy(app)": f"SQLAlchemy(app, engine_options={ENGINE_OPTIONS})"})
 app, db = names["app"], names["db"]
 

@@ -34,6 +34,8 @@ def timer_options(order: dict[str, Any]) -> dict[str, Any] | None:
     options["handler"] = order.get("handler", "release")
     if "overdue_after_ms" in order:
         options["overdue_after"] = timedelta(milliseconds=order["overdue_after_ms"])
+    if "history_ms" in order:
+        options["history"] = timedelta(milliseconds=order["history_ms"])
 
     if "at" in order:
         return options | {"at": datetime.fromisoformat(order["at"])}

@@ -40,7 +40,6 @@ class Shop(httpx.HTTPTransport):
         self.timers = xcron.Timers(
             self.client, self.connect, url=self.url, sign_with="shop", timeout=PATIENCE, **options
         )
-        self.timers.close()
         self.timers.create_table()
 
     def handle_request(self, request: httpx.Request) -> httpx.Response:
@@ -70,7 +69,8 @@ class Shop(httpx.HTTPTransport):
 
 
 @pytest.fixture
-def shop(node: Node, namespace: str, sink: str, tmp_path: Path) -> Iterator[Shop]:
+def shop(node: Node, namespace: str, sink: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Shop]:
+    monkeypatch.setattr(xcron.Timers, "_maintain", lambda *_: None)
     with Shop(node, namespace, sink, tmp_path / "db") as shop:
         yield shop
 
@@ -198,6 +198,51 @@ def test_sqlite_still_reports_options_that_xcron_refuses(shop: Shop) -> None:
 
     with pytest.raises(xcron.RejectedError):
         shop.place("b", flow="no such name")
+
+
+def test_a_refusal_in_the_queue_reaches_a_later_checkout(shop: Shop, caplog: pytest.LogCaptureFixture) -> None:
+    def is_refused() -> bool:
+        try:
+            shop.place("b")
+        except xcron.RejectedError:
+            return True
+        return False
+
+    shop.place("a")
+    shop.intercept = lambda _: problem(401, "unauthorised")
+
+    eventually(is_refused)
+    assert "left to reconcile" in caplog.text
+
+
+def test_schedule_waits_if_nothing_would_create_a_lost_task(shop: Shop) -> None:
+    shop.intercept = lambda request: problem(403, "forbidden") if request.method == "PUT" else None
+    shop.place("a", "b")
+
+    assert shop.sql("SELECT id FROM xcron_timers WHERE check_ms = 0") == []
+
+
+def test_new_timers_are_checked_without_reading_their_tasks(shop: Shop) -> None:
+    shop.start(reconcile_every=timedelta(minutes=10))
+    shop.place(*(f"order-{number}" for number in range(PAGE_ROWS + 2)))
+    shop.requests.clear()
+
+    eventually(lambda: shop.timers.reconcile() == 0 and not shop.sql("SELECT id FROM xcron_timers WHERE check_ms = 0"))
+    assert [request for request in shop.requests if request.startswith("GET /v1/tasks")] == []
+
+
+def test_history_needs_room_for_the_label_of_the_key(shop: Shop) -> None:
+    labels = {f"label-{number}": "a" for number in range(LABELS_MAX)}
+
+    with pytest.raises(ValueError, match="at most 7 labels"):
+        shop.place("a", labels=labels, history="90d")
+
+
+def test_a_history_of_over_a_year_is_refused(shop: Shop) -> None:
+    shop.place("a")
+
+    with pytest.raises(xcron.RejectedError, match="history"):
+        shop.place("b", history=timedelta(days=366))
 
 
 def test_a_lost_task_in_a_backlog_is_found_without_reading_each_task(

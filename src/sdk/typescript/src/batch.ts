@@ -1,6 +1,6 @@
 // Calls the handler for as many runs of a batch as can finish before xcron's request times out.
 import type { Run } from "./run.js";
-import { sleep } from "./util.js";
+import { endsWithin } from "./util.js";
 
 /**
  * Fractions of the request's timeout. A run starts only if it is expected to finish within WORK_SHARE. At
@@ -16,16 +16,24 @@ export function timeoutOf(headers: Headers): number {
   return Math.min(Number(headers.get("xcron-timeout")) * 1_000 || Infinity, TIMEOUT_MAX_MS);
 }
 
-/** Handles the runs, and returns the ids of those that failed or did not finish in time, which xcron retries. */
+export interface BatchResult {
+  /** The ids of the runs that failed or did not finish in time, which xcron retries. */
+  failed: string[];
+  /** Present if handlers are still running, and resolves when they have ended. */
+  background?: Promise<void>;
+}
+
+/** Handles the runs. With `waitsForAll`, it returns only when no handler is running, even after the timeout. */
 export async function runBatch(
-  timeoutMs: number,
+  { timeoutMs, concurrency, waitsForAll }: { timeoutMs: number; concurrency: number; waitsForAll: boolean },
   runs: Run[],
-  concurrency: number,
   handle: (run: Run) => Promise<boolean>,
-): Promise<string[]> {
+): Promise<BatchResult> {
   const lastMs = performance.now() + timeoutMs * WORK_SHARE;
-  const [queue, done, ended] = [runs.values(), new Set<Run>(), new AbortController()];
+  const queue = runs.values();
+  const done = new Set<Run>();
   let slowestMs = 0;
+
   const work = async (): Promise<void> => {
     for (const run of queue) {
       const beganMs = performance.now();
@@ -33,8 +41,12 @@ export async function runBatch(
       slowestMs = Math.max(slowestMs, performance.now() - beganMs);
     }
   };
-  const late = sleep(timeoutMs * RESPONSE_SHARE, ended.signal);
-  await Promise.race([late, Promise.all(Array.from({ length: Math.min(concurrency, runs.length) }, work))]);
-  ended.abort();
-  return runs.filter((run) => !done.has(run)).map(({ id }) => id);
+
+  const workers = Array.from({ length: Math.min(concurrency, runs.length) }, work);
+  const ended = Promise.allSettled(workers).then(() => undefined);
+  if (waitsForAll) await ended;
+  const hasEnded = await endsWithin(ended, timeoutMs * RESPONSE_SHARE);
+
+  const failed = runs.filter((run) => !done.has(run)).map(({ id }) => id);
+  return hasEnded ? { failed } : { failed, background: ended };
 }

@@ -2,8 +2,9 @@
 // quarter of an hour.
 //
 // A `Watchdog` supervises one of the SDK's own transactions. It is *armed* during each step, *paused* while a handler
-// runs, and in the end *finished* or *cut off*. A cut-off discards the connection and fails the caller at once. The
+// runs, and in the end *finished* or *cut off*. A cut-off discards the connection and then fails the caller. The
 // transaction's work may go on if the connection comes back to life, but it then ends with an error, and so rolls back.
+import { warnOfUncut } from "./connections.js";
 import { DeadlineError, XcronError } from "./errors.js";
 import type { Database, OwnTransaction } from "./sql.js";
 import { endsWithin } from "./util.js";
@@ -16,14 +17,19 @@ export const CALLER_STEP_MAX_MS = 60_000;
 /** The watchdogs of the transactions whose work is running, by their `tx`. */
 const watchdogs = new Map<unknown, Watchdog>();
 
+/** Closes a connection, and may return a promise. */
+export type Discard = () => unknown;
+
 export type Begin<Tx> = (work: (tx: Tx) => Promise<void>, own: OwnTransaction) => Promise<unknown>;
 
 export class Watchdog {
   #timer: ReturnType<typeof setTimeout> | undefined;
   #failure: Error | undefined;
   #isFinished = false;
-  /** Closes the connection. `undefined` until the adapter has one. */
-  discard: (() => void) | undefined;
+  /** Resolves when a cut-off is complete. */
+  #cutting: Promise<void> | undefined;
+  /** `undefined` until the adapter has a connection. */
+  discard: Discard | undefined;
 
   constructor(
     readonly hasDeadlines: boolean,
@@ -60,18 +66,21 @@ export class Watchdog {
     if (this.#isFinished) return;
 
     this.#disarm();
-    this.#failure ??= error;
-    this.onCutOff(error);
-    this.discard?.();
+    const failure = (this.#failure ??= error);
+    const discard = this.discard ?? (() => warnOfUncut("its pool or library has not handed it over yet"));
+    // The process may be frozen after its response, so the caller waits for the cancel request.
+    this.#cutting = discardOrWarn(discard).then(() => this.onCutOff(failure));
   }
 
   throwIfCutOff(): void {
     if (this.#failure) throw this.#failure;
   }
 
-  finish(): void {
+  /** Waits for a cut-off, whose error must reach the caller before that of the cancelled statement. */
+  async finish(): Promise<void> {
     this.#isFinished = true;
     this.#disarm();
+    await this.#cutting;
   }
 
   #disarm(): void {
@@ -102,7 +111,7 @@ export function supervise<Tx, T>(
       reject(error);
     });
 
-    function onConnect(discard: () => void): void {
+    function onConnect(discard: Discard): void {
       watchdog.discard = discard;
       watchdog.arm();
     }
@@ -110,7 +119,7 @@ export function supervise<Tx, T>(
     async function runWork(tx: Tx): Promise<void> {
       watchdog.arm();
       watchdog.throwIfCutOff();
-      watchdog.discard ??= () => database.discard?.(tx);
+      watchdog.discard ??= () => discardTransaction(database, tx);
       connection = tx;
       watchdogs.set(tx, watchdog);
 
@@ -129,7 +138,7 @@ export function supervise<Tx, T>(
       try {
         await begin(runWork, { onConnect });
       } finally {
-        watchdog.finish();
+        await watchdog.finish();
       }
 
       if (results.length === 0) throw new XcronError("the transaction was committed or rolled back before its work ended");
@@ -145,40 +154,36 @@ export function runStatement<Tx>(database: Database<Tx>, tx: Tx, execute: () => 
   if (database.dialect === "sqlite") return execute();
 
   const watchdog = watchdogs.get(tx);
-  if (!watchdog?.isArmed) return withDeadline(execute(), CALLER_STEP_MAX_MS, () => database.discard?.(tx));
+  if (!watchdog?.isArmed) return withDeadline(execute(), CALLER_STEP_MAX_MS, () => discardTransaction(database, tx));
 
   watchdog.arm();
   return execute();
 }
 
 /** Returns the statement's result. After `limitMs`, it discards the connection and throws instead. */
-export async function withDeadline<T>(statement: T, limitMs: number, discard: () => void): Promise<Awaited<T>> {
+export async function withDeadline<T>(statement: T, limitMs: number, discard: Discard): Promise<Awaited<T>> {
   // An ORM's query object runs again each time that it is awaited.
   const result = Promise.resolve(statement);
   if (await endsWithin(result, limitMs)) return result;
 
-  discard();
+  await discardOrWarn(discard);
   throw new DeadlineError(limitMs);
 }
 
-interface DriverConnection {
-  destroy?(): void;
-  end?(): unknown;
-  connection?: { stream?: { destroy(): void } };
-}
-
-/** Closes a connection of `mysql2` or `pg` without waiting for the server. Does nothing to a pool. */
-export function closeConnection(connection: unknown): void {
-  const driver = connection as DriverConnection;
-  if (driver.destroy) {
-    driver.destroy();
+/** Discards the connection of `tx`, or logs that the adapter cannot. */
+async function discardTransaction<Tx>(database: Database<Tx>, tx: Tx): Promise<void> {
+  if (!database.discard) {
+    warnOfUncut("its library has no way to close one. Set the driver's timeouts");
     return;
   }
 
-  const socket = driver.connection?.stream;
-  if (!socket) return;
+  await database.discard(tx);
+}
 
-  // `end` marks the client for its pool, and prevents an error event. By itself, it would wait for the server.
-  void Promise.allSettled([driver.end?.()]);
-  socket.destroy();
+async function discardOrWarn(discard: Discard): Promise<void> {
+  try {
+    await discard();
+  } catch (error) {
+    warnOfUncut(error);
+  }
 }

@@ -2,7 +2,7 @@ import { BODY_BYTES_MAX, type Endpoint, TOO_LARGE } from "./receiver.js";
 import { readBody } from "./util.js";
 
 export interface FetchHandlerOptions {
-  /** Keeps a serverless function alive for a long job: pass the platform's `waitUntil`, or `after` of Next.js. */
+  /** Keeps a serverless function alive for a long job or a late batch: pass the platform's `waitUntil`, or `after` of Next.js. */
   waitUntil?: ((job: Promise<void>) => void) | undefined;
 }
 

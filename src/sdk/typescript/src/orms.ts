@@ -1,6 +1,6 @@
 // Adapters that run timers and the SQL store in an ORM's own transactions, so that a handler can use its models.
 // The types describe only the methods that are called, so the SDK depends on none of these packages.
-import { closeConnection } from "./deadlines.js";
+import { CANCEL_MAX_MS, closeConnection, whenClosed } from "./connections.js";
 import { XcronError } from "./errors.js";
 import type { Database, OwnTransaction, Value } from "./sql.js";
 import { Autocommit, AutocommitGuard } from "./sql-guards.js";
@@ -88,7 +88,7 @@ export function fromDrizzle<Query, Tx extends { execute(query: Query): PromiseLi
   dialect: ServerDialect,
   sql: (parts: TemplateStringsArray, ...values: Value[]) => Query,
 ): Database<Tx> {
-  return adapter(
+  const database = adapter<Tx>(
     db,
     dialect,
     async (tx, statement, values) => {
@@ -97,6 +97,15 @@ export function fromDrizzle<Query, Tx extends { execute(query: Query): PromiseLi
     },
     (work) => db.transaction(work),
   );
+
+  function discard(tx: Tx): Promise<void> {
+    const client = (tx as { session?: { client?: { release?: unknown } } }).session?.client;
+    // Without a pool, nothing would replace the application's only connection.
+    if (!client?.release) throw new XcronError("with Drizzle, that needs a pool of pg or mysql2");
+    return closeConnection(client);
+  }
+
+  return { ...database, discard };
 }
 
 /** Adapts Knex on `pg` or `mysql2`, for timers and the SQL store. */
@@ -114,9 +123,9 @@ export function fromKnex<Tx extends { raw(statement: string, values: Value[]): P
     return holding(connection, own, release, () => configurable.transaction(work, { connection }));
   }
 
-  function discard(tx: Tx): void {
+  async function discard(tx: Tx): Promise<void> {
     const { isTransaction, client } = tx as KnexExtras;
-    if (isTransaction) client?.acquireConnection().then(closeConnection, () => undefined);
+    if (isTransaction) await client?.acquireConnection().then(closeConnection);
   }
 
   const database = adapter<Tx>(
@@ -170,7 +179,7 @@ export function fromTypeOrm<Tx extends { query(statement: string, values: Value[
 
   return {
     ...adapter<Tx>(source.manager, dialect, (tx, statement, values) => tx.query(statement, values), transaction),
-    discard: (tx) => void runnerOf(tx)?.connect().then(closeConnection, () => undefined),
+    discard: (tx) => runnerOf(tx)?.connect().then(closeConnection),
     hasPool: () => !isOuterTransaction(source.manager),
     isKnownTransaction: (tx) => runnerOf(tx)?.isTransactionActive === true,
   };
@@ -187,9 +196,9 @@ async function holding(
   const releaseOnce = (): Promise<unknown> => (released ??= Promise.allSettled([release()]));
 
   // The ORM's transaction may never end, because `mysql2` does not fail the statements of a destroyed connection.
-  own.onConnect(() => {
+  own.onConnect(async () => {
     if (released) return;
-    closeConnection(connection);
+    await closeConnection(connection);
     // Knex notices the closed socket only in the next turn of the event loop.
     void sleep(0).then(releaseOnce);
   });
@@ -197,6 +206,7 @@ async function holding(
   try {
     return await transaction();
   } finally {
+    await whenClosed(connection);
     await releaseOnce();
   }
 }
@@ -205,12 +215,22 @@ async function holding(
 export function fromPostgresJs<Tx extends { unsafe(statement: string, values: Value[]): unknown }>(sql: {
   begin(options: string, work: Work<Tx>): Promise<unknown>;
 }): Database<Tx> {
-  return adapter(
-    sql,
-    "postgresql",
-    (tx, statement, values) => tx.unsafe(statement, values),
-    (work) => sql.begin("read write", work),
-  );
+  const latestQueries = new WeakMap<Tx, { cancel?(): unknown }>();
+
+  function query(tx: Tx, statement: string, values: Value[]): unknown {
+    const pending = tx.unsafe(statement, values) as object;
+    latestQueries.set(tx, pending);
+    return pending;
+  }
+
+  /** postgres.js cannot close one connection, but it can cancel the SDK's statement, so that the transaction ends. */
+  async function discard(tx: Tx): Promise<void> {
+    const cancelled = Promise.resolve(latestQueries.get(tx)?.cancel?.());
+    if (await endsWithin(cancelled, CANCEL_MAX_MS)) await cancelled;
+    throw new XcronError("postgres.js can only cancel a statement");
+  }
+
+  return { ...adapter(sql, "postgresql", query, (work) => sql.begin("read write", work)), discard };
 }
 
 /** `client` is the ORM's client outside any transaction, which runs statements in the same way as `Tx`. */

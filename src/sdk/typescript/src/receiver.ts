@@ -67,7 +67,7 @@ export interface Reply {
   body: string;
   /** Headers that the response must have, from which xcron learns how many timers the application can take. */
   headers?: Record<string, string>;
-  /** Resolves when the long job, which continues after the response, has ended. Never rejects. */
+  /** Resolves when the work that continues after the response has ended: a long job, or a batch's late handlers. Never rejects. */
   background?: Promise<void>;
 }
 
@@ -161,8 +161,9 @@ export class Receiver {
         if (receivesTimers && !hasRetries) return runTimerBatch(runs, handleMember);
 
         const isDone = async (run: Run): Promise<boolean> => (await handleMember(run)).status === 200;
-        const failed = await runBatch(timeoutOf(headers), runs, this.#batchConcurrency, isDone);
-        return { status: 200, body: JSON.stringify({ failed }) };
+        const limits = { timeoutMs: timeoutOf(headers), concurrency: this.#batchConcurrency, waitsForAll: receivesTimers };
+        const { failed, ...late } = await runBatch(limits, runs, isDone);
+        return { status: 200, body: JSON.stringify({ failed }), ...late };
       }
       const run = parseRun(headers, body);
       if (!run) return MALFORMED;

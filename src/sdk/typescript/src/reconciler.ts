@@ -1,5 +1,5 @@
-// Repairs the tasks of overdue timers. Retrying is left to xcron, and a task that is still retrying is never replaced,
-// because a replacement would hide how long the timer has been stuck.
+// Makes sure that new and overdue timers have a task. Retrying is left to xcron, and a task that is still retrying is
+// never replaced, because a replacement would hide how long the timer has been stuck.
 import { describe, XcronError } from "./errors.js";
 import type { Table } from "./table.js";
 import { PAGE_ROWS, taskId, type TimerRow, type TimerTasks } from "./timer-tasks.js";
@@ -11,10 +11,10 @@ const BACKOFF_MAX_MS = 3 * 60_000;
 const READS_AT_ONCE = 8;
 
 /**
- * The repair for one timer. `rearm` creates a new task, and a reference names a failed run to send again. `failed`
- * means that the repair failed, and the next reconciliation tries again.
+ * The repair for one timer. `create` creates its first task unless that exists, `rearm` creates a new one, and a
+ * reference names a failed run to send again. `failed` means that the next reconciliation tries again.
  */
-type Repair = "none" | "rearm" | "failed" | Schemas["FireRef"];
+type Repair = "none" | "create" | "rearm" | "failed" | Schemas["FireRef"];
 
 /** Returns the time of a row's next check. The wait equals the time that the timer has been overdue, so it doubles. */
 export function nextCheckMs({ due_ms }: TimerRow, everyMs: number): number {
@@ -27,6 +27,8 @@ export class Reconciliation<Tx> {
   readonly #beganMs = Date.now();
   /** The ids of tasks that are known to wait in xcron. Listed only if there is a backlog. */
   #waitingTasks: Set<string> | undefined;
+  /** The timers whose task has ended without a failure, and is kept because of the option `history`. */
+  readonly #withProof = new Set<TimerRow>();
   #created = 0;
   #failure: string | undefined;
 
@@ -84,6 +86,8 @@ export class Reconciliation<Tx> {
 
   async #diagnose(timer: TimerRow): Promise<Repair> {
     if (timer.token === "" || this.#waitingTasks?.has(taskId(timer))) return "none";
+    // Most new timers have their task. Creating them all takes one request, and reading them would take one each.
+    if (timer.check_ms === 0 && timer.due_ms > Date.now()) return "create";
 
     const task = await this.tasks.get(timer);
     if (task?.paused) return "none";
@@ -96,22 +100,26 @@ export class Reconciliation<Tx> {
     }
 
     const failure = task.outcomes.findLast(({ open, fire_id }) => open && fire_id);
-    return failure?.fire_id ? { task: task.id, fire_id: failure.fire_id } : "rearm";
+    if (failure?.fire_id) return { task: task.id, fire_id: failure.fire_id };
+
+    if (task.history) this.#withProof.add(timer);
+    return "rearm";
   }
 
   /** Carries out the repairs, and returns the number of rows updated. */
   async #repair(repairs: Map<TimerRow, Repair>): Promise<number> {
+    const unsent = [...repairs.keys()].filter((timer) => repairs.get(timer) === "create");
+    await this.#createTasks(unsent, repairs);
+
     const replaced = await this.#replaceLostTasks(repairs);
     await this.tasks.redrive([...repairs.values()].filter((repair) => typeof repair === "object"));
 
     const updated = await this.table.runInternal((tx) => this.#record(tx, repairs));
-    await this.tasks.delete(replaced);
-
-    this.#created += replaced.length;
+    await this.tasks.delete(replaced.filter((timer) => !this.#withProof.has(timer)));
     return updated;
   }
 
-  /** Returns the timers that have a new task, and marks the repairs that xcron has refused as failed. */
+  /** Returns the timers that have a new task. */
   async #replaceLostTasks(repairs: Map<TimerRow, Repair>): Promise<TimerRow[]> {
     const candidates = [...repairs.keys()].filter((timer) => repairs.get(timer) === "rearm");
     if (candidates.length === 0) return [];
@@ -119,15 +127,23 @@ export class Reconciliation<Tx> {
     // Read the rows again before creating tasks. When many timers come due at once, most of those whose task has
     // succeeded have been handled and deleted since the page was read, and need no new task.
     const lost = await this.table.runReadOnly((tx) => unchanged(candidates, (ids) => this.table.read(tx, ids)));
-    const tasks = await Promise.all(lost.map((timer) => this.tasks.define(rearmed(timer), this.stamp)));
-    const problems = await this.tasks.create(tasks);
+    await this.#createTasks(lost, repairs);
+    return lost.filter((timer) => repairs.get(timer) === "rearm");
+  }
 
-    for (const [index, timer] of lost.entries()) {
-      if (!problems[index]) continue;
+  /** Creates the tasks that the timers' repairs need, and marks the repairs that xcron has refused as failed. */
+  async #createTasks(timers: TimerRow[], repairs: Map<TimerRow, Repair>): Promise<void> {
+    const rows = timers.map((timer) => (repairs.get(timer) === "rearm" ? rearmed(timer) : timer));
+    const creations = await this.tasks.create(await Promise.all(rows.map((row) => this.tasks.define(row, this.stamp))));
+    this.#created += creations.filter(({ isNew }) => isNew).length;
+
+    for (const [index, timer] of timers.entries()) {
+      const problem = creations[index]?.problem;
+      if (!problem) continue;
+
       repairs.set(timer, "failed");
-      this.#failure = `xcron has refused the timer "${timer.id}": ${problems[index].detail}`;
+      this.#failure = `xcron has refused the timer "${timer.id}": ${problem.detail}`;
     }
-    return lost.filter((_, index) => !problems[index]);
   }
 
   /** Updates the rows that no other transaction holds or has changed, and returns their number. */

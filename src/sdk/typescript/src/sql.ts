@@ -1,5 +1,6 @@
 // The interface to the application's database, and its adapters for plain drivers. No driver is imported.
-import { CALLER_STEP_MAX_MS, closeConnection, STEP_MAX_MS, withDeadline } from "./deadlines.js";
+import { closeConnection, whenClosed } from "./connections.js";
+import { CALLER_STEP_MAX_MS, type Discard, STEP_MAX_MS, withDeadline } from "./deadlines.js";
 import { Autocommit, AUTOCOMMIT_OFF, AUTOCOMMIT_ON, guardSqlite } from "./sql-guards.js";
 
 export type Dialect = "postgresql" | "mysql" | "sqlite";
@@ -15,8 +16,11 @@ export interface Database<Tx> {
   query(tx: Tx, statement: string, values: Value[]): unknown;
   /** Commits if `work` resolves, and rolls back if it rejects. Only the SDK passes `own`, which an adapter may ignore. */
   transaction<T>(work: (tx: Tx) => Promise<T>, own?: OwnTransaction): Promise<T>;
-  /** Closes the connection of `tx` at once, because the database does not respond. It must not be used again. */
-  discard?(tx: Tx): void;
+  /**
+   * Ends the statement of `tx` and closes its connection, because the database does not respond. PostgreSQL needs a
+   * cancel request for that. The SDK awaits the result, so limit it to a few seconds.
+   */
+  discard?(tx: Tx): unknown;
   /** Runs `work`, which only reads committed rows. Provide this if `transaction` begins by taking a write lock. */
   readOnlyTransaction?<T>(work: (tx: Tx) => Promise<T>): Promise<T>;
   /** Whether `tx` is a transaction rather than a pool. Without this method, the SDK asks the database. */
@@ -40,7 +44,7 @@ export interface Database<Tx> {
 /** What the SDK passes to an adapter for its own transactions. */
 export interface OwnTransaction {
   /** Call this as soon as you have a connection, so that the SDK can discard it if BEGIN gets no response. */
-  onConnect(discard: () => void): void;
+  onConnect(discard: Discard): void;
   /** Only for the SDK's adapter of `pg`. */
   pipeline?: Pipeline | undefined;
 }
@@ -86,7 +90,7 @@ export function postgres<Tx extends PostgresClient = PostgresClient>(pool: {
 }): Database<Tx> {
   const query: Database<Tx>["query"] = async (tx, statement, values) => (await tx.query(statement, values)).rows;
 
-  async function withClient<T>(work: (client: Tx, discard: () => void) => Promise<T>, own?: OwnTransaction): Promise<T> {
+  async function withClient<T>(work: (client: Tx, discard: Discard) => Promise<T>, own?: OwnTransaction): Promise<T> {
     const client = await pool.connect();
     let isBroken = false;
     let isReleased = false;
@@ -100,10 +104,10 @@ export function postgres<Tx extends PostgresClient = PostgresClient>(pool: {
       client.release(isBroken);
     }
 
-    function discard(): void {
+    async function discard(): Promise<void> {
       if (isReleased) return;
       markBroken();
-      closeConnection(client);
+      await closeConnection(client);
       release();
     }
 
@@ -113,6 +117,7 @@ export function postgres<Tx extends PostgresClient = PostgresClient>(pool: {
     try {
       return await work(client, discard);
     } finally {
+      await whenClosed(client);
       release();
     }
   }
@@ -135,7 +140,7 @@ export function postgres<Tx extends PostgresClient = PostgresClient>(pool: {
 async function inPostgresTransaction<Tx extends PostgresClient, T>(
   tx: Tx,
   work: (tx: Tx) => Promise<T>,
-  discard: () => void,
+  discard: Discard,
   pipeline: Pipeline | undefined,
 ): Promise<T> {
   const quote = (tx as PostgresExtras).escapeLiteral?.bind(tx);

@@ -1,5 +1,4 @@
 // The responses to timers' callbacks, from which xcron learns how fast it can send (tests/conformance/protocol.md).
-import { runBatch } from "./batch.js";
 import type { Reply } from "./receiver.js";
 import type { Run } from "./run.js";
 import { isEdgeRuntime } from "./util.js";
@@ -7,7 +6,7 @@ import { isEdgeRuntime } from "./util.js";
 /** Batches are offered only while timers take at most this long, because only then is the request a large cost. */
 const QUICK_MS = 20;
 const OFFERED_RUNS = 16;
-/** A batch gets its response within this time, so that a slow handler cannot hold back the batch's other timers. */
+/** A batch starts no timer after this time, so that its other timers need not wait for a series of slow handlers. */
 const BATCH_MAX_MS = 500;
 const BUSY = 429;
 
@@ -33,18 +32,21 @@ export async function withPace(headers: Headers, mayOffer: boolean, respond: () 
 /**
  * Runs a batch's timers one after another, each in its own slot and transaction. xcron sends those in `failed` again
  * alone, so every reply but a plain success is left to that callback.
+ *
+ * A running timer is always awaited: a platform that freezes the process after its response would keep its locks.
  */
 export async function runTimerBatch(runs: Run[], handle: (run: Run) => Promise<Reply>): Promise<Reply> {
-  const replies: Reply[] = [];
+  const lastStartMs = performance.now() + BATCH_MAX_MS;
+  const committed = new Set<Run>();
 
-  const failed = await runBatch(BATCH_MAX_MS, runs, 1, async (run) => {
-    if (replies.at(-1)?.status === BUSY) return false;
-
+  for (const run of runs) {
     const reply = await handle(run);
-    replies.push(reply);
-    return reply.status === 200 && !reply.headers?.["xcron-capture"];
-  });
+    if (reply.status === BUSY && run === runs[0]) return reply;
 
-  const [first] = replies;
-  return first?.status === BUSY ? first : { status: 200, body: JSON.stringify({ failed }) };
+    if (reply.status === 200 && !reply.headers?.["xcron-capture"]) committed.add(run);
+    if (reply.status === BUSY || performance.now() >= lastStartMs) break;
+  }
+
+  const failed = runs.filter((run) => !committed.has(run)).map(({ id }) => id);
+  return { status: 200, body: JSON.stringify({ failed }) };
 }

@@ -75,15 +75,16 @@ export class TimerSetup {
     try {
       found = await this.#read(state, call);
     } catch (error) {
+      state.acceptedOptions.clear();
       this.#handleReadError(state, error);
       return;
     }
 
-    state.acceptedOptions.clear();
     try {
       // On the test clock, the task that calls `reconcile` would add thousands of callbacks to each simulated day.
       if (!found.settings.isTestClock) await this.#write(state, found.flow, call);
     } catch (error) {
+      state.acceptedOptions.clear();
       state.hasReconciler = false;
       state.setupDueMs = Date.now() + RETRY_MS;
       if (isRefusal(error)) state.isDown = false;

@@ -22,7 +22,7 @@ export class TimerState {
   isDown = false;
   /** Whether the latest setup has put the task that calls `reconcile`. */
   hasReconciler = false;
-  /** The options of timers, as JSON, that xcron has accepted since the latest setup. */
+  /** The handlers and options of timers, as JSON, that xcron has accepted since the latest failure. */
   readonly acceptedOptions = new BoundedMap<string, true>(100);
   /** The newest stamp that the callbacks' database is known to have. Empty before the first refresh. */
   knownStamp = "";

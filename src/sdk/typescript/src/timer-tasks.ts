@@ -17,13 +17,13 @@ export interface TimerRow {
   definition: string;
   due_ms: number;
   arms: number;
-  /** When the reconciler next checks this row, in Unix milliseconds. 0 if xcron does not have the task yet. */
+  /** When the reconciler next checks this row, in Unix milliseconds. 0 if xcron may not have the task yet. */
   check_ms: number;
 }
 
 export type TaskOptions = Pick<NewTask, "retry" | "flow" | "labels" | "overdue_after">;
 
-export interface TimerDefinition extends TaskOptions {
+export interface TimerDefinition extends TaskOptions, Pick<NewTask, "history"> {
   handler: string;
   body?: unknown;
   after_ms?: number;
@@ -34,10 +34,17 @@ export interface Target {
   sign_with?: string;
 }
 
+/** The result of creating a timer's task. */
+export interface Creation {
+  /** xcron's error, or `undefined` if xcron has the task now. */
+  problem: Problem | undefined;
+  isNew: boolean;
+}
+
 /** The number of rows handled at a time. Even with the largest definitions, their tasks fit into one batch request. */
 export const PAGE_ROWS = 250;
 /** The most labels that xcron accepts on a task. */
-const LABELS_MAX = 8;
+export const LABELS_MAX = 8;
 /** The most task ids that `reconcile` keeps in memory. */
 const LISTED_MAX = 200_000;
 /** Allowance for clock skew between a row's due time and its task's. */
@@ -65,9 +72,9 @@ export class TimerTasks {
   ) {}
 
   /** Returns the task that wakes a timer. `stamp` is that of the row's database, and empty if it has none. */
-  async define(timer: TimerRow, stamp: string): Promise<NewTask> {
-    const { handler, after_ms, retry, flow, labels, overdue_after } = JSON.parse(timer.definition) as TimerDefinition;
-    const target = this.target();
+  async define(timer: TimerRow, stamp: string, target = this.target()): Promise<NewTask> {
+    const definition = JSON.parse(timer.definition) as TimerDefinition;
+    const { handler, after_ms, retry, flow, labels, overdue_after, history } = definition;
 
     const sharedFlow = `timers-${await digest(target.url)}`;
     const suffix = /^[\w.-]{1,40}$/.test(handler) ? handler : await digest(handler);
@@ -86,19 +93,19 @@ export class TimerTasks {
       flow: flow ?? `${sharedFlow}:${suffix}`,
       labels: await withKeyLabel(labels ?? {}, timer.id),
       overdue_after,
+      history,
     } as NewTask;
   }
 
-  /** Creates the tasks. Returns each task's problem, or `undefined` if xcron now has it. */
-  async create(tasks: NewTask[], options = IN_BACKGROUND): Promise<(Problem | undefined)[]> {
-    const problems = await this.#batch(tasks, options);
+  /** Creates the tasks, unless they exist. */
+  async create(tasks: NewTask[], options = IN_BACKGROUND): Promise<Creation[]> {
+    const results = await this.#batch(tasks, options);
+
     // xcron rejects due times that have passed by its own clock. Create those tasks again, to run at once.
-    const late = tasks.filter((_, index) => problems[index]?.code === "past");
+    const late = tasks.filter((_, index) => results[index]?.problem?.code === "past");
     const now = late.map((task) => ({ ...task, schedule: { after: "0s" } }));
     const again = await this.#batch(now, options);
-    return problems
-      .map((problem) => (problem?.code === "past" ? again.shift() : problem))
-      .map((problem) => (problem?.code === "id_taken" ? undefined : problem));
+    return results.map((result) => (result.problem?.code === "past" ? (again.shift() ?? result) : result));
   }
 
   async delete(timers: TimerRow[]): Promise<void> {
@@ -151,9 +158,12 @@ export class TimerTasks {
     return sign_with === target.sign_with && visible(theirs) === visible(ours);
   }
 
-  async #batch(items: Schemas["BatchItem"][], options = IN_BACKGROUND): Promise<(Problem | undefined)[]> {
+  async #batch(items: Schemas["BatchItem"][], options = IN_BACKGROUND): Promise<Creation[]> {
     const results = items.length > 0 ? await this.client.tasks.batch(items, options) : [];
-    return results.map(({ problem }) => problem ?? undefined);
+    return results.map(({ problem, status }) => ({
+      problem: problem && problem.code !== "id_taken" ? problem : undefined,
+      isNew: status === 201,
+    }));
   }
 }
 
@@ -167,7 +177,9 @@ async function withKeyLabel(labels: Record<string, string>, key: string): Promis
 function scheduleOf(timer: TimerRow, afterMs: number | undefined): Schedule {
   if (afterMs === undefined) return { at: new Date(timer.due_ms).toISOString() };
 
-  return { after: `${timer.arms === 0 ? afterMs : Math.max(timer.due_ms - Date.now(), 0)}ms` };
+  // Only a `schedule` that waits for xcron sends the whole delay. Any other request may come much later.
+  const isFromSchedule = timer.arms === 0 && timer.check_ms !== 0;
+  return { after: `${isFromSchedule ? afterMs : Math.max(timer.due_ms - Date.now(), 0)}ms` };
 }
 
 /** A replacement for an overdue timer runs at once, so only its name can show the timer's original due time. */

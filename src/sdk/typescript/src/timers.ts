@@ -11,9 +11,8 @@ import { Table } from "./table.js";
 import { DeferredTasks, ObsoleteTasks } from "./timer-queues.js";
 import { DEFAULT_CONCURRENCY, TimerSetup } from "./timer-setup.js";
 import { type TimerState, TimerStates } from "./timer-state.js";
-import { blank, type Target, type TaskOptions, type TimerDefinition, type TimerRow, TimerTasks } from "./timer-tasks.js";
+import { blank, LABELS_MAX, type Target, type TaskOptions, type TimerDefinition, type TimerRow, TimerTasks } from "./timer-tasks.js";
 import { type TimerCall, TimerTransaction } from "./timer-transaction.js";
-import type { NewTask } from "./types.js";
 import { atLeast, encode, idle, isEdgeRuntime, isRecord, randomId } from "./util.js";
 
 export interface TimersOptions {
@@ -21,7 +20,7 @@ export interface TimersOptions {
   url: string | (() => string);
   /** The name of the secret with which xcron signs the callbacks. Default: the secret of the URL. */
   signWith?: string | undefined;
-  /** How long `schedule` waits for each xcron node to respond, in milliseconds. Default: 500. */
+  /** How long `schedule` waits for each xcron node, if it must wait at all, in milliseconds. Default: 500. */
   timeoutMs?: number | undefined;
   /**
    * The maximum number of handlers that run at once, in all processes together. Default: the limit of the timers' flow
@@ -33,7 +32,7 @@ export interface TimersOptions {
    * Each call holds a database connection, so stay two below the pool's size. Default: `concurrency`, or else 3.
    */
   processConcurrency?: number | undefined;
-  /** How often xcron calls `reconcile`, which repairs the tasks of overdue timers. Default: 30 seconds. */
+  /** How often xcron calls `reconcile`, which repairs the tasks of new and overdue timers. Default: 30 seconds. */
   reconcileEveryMs?: number | undefined;
   /** The table's name. Applications that share a database need one each. Default: `xcron_timers`. */
   table?: string | undefined;
@@ -41,7 +40,13 @@ export interface TimersOptions {
   onError?: ((error: unknown) => void) | undefined;
 }
 
-export type ScheduleOptions = TaskOptions & { body?: unknown } & (
+interface TimerOptions extends TaskOptions {
+  body?: unknown;
+  /** How long xcron keeps the timer's outcome, such as `"90d"`. At most 365 days. */
+  history?: string | undefined;
+}
+
+export type ScheduleOptions = TimerOptions & (
     | { afterMs: number; at?: never }
     | { at: Date; afterMs?: never }
   );
@@ -109,7 +114,7 @@ export class Timers<Tx> {
     this.#states = new TimerStates(() => target().url, JSON.stringify([table, signWith, concurrency, everyMs]));
     this.#setup = new TimerSetup(client, { target, everyMs, timeoutMs, concurrency, onError });
     this.#stamps = new Stamps(new OutsideConnection(this.#table), this.#states, onError);
-    this.#deferred = new DeferredTasks(this.#tasks, (error) => this.#handleDeferredFailure(error));
+    this.#deferred = new DeferredTasks(this.#tasks, onError);
     this.#obsolete = new ObsoleteTasks(this.#table, this.#tasks);
 
     if (this.#worksInBackground) void this.#maintain();
@@ -129,6 +134,7 @@ export class Timers<Tx> {
 
   /**
    * Sets or replaces the timer for `key`. Takes effect only if `tx` commits, and works even while xcron is down.
+   * It usually resolves before xcron has the timer's task.
    * A missing table or transaction, or the wrong database, throws `DatabaseSetupError`.
    */
   async schedule(tx: Tx, key: string, handler: string, options: ScheduleOptions): Promise<void> {
@@ -142,7 +148,8 @@ export class Timers<Tx> {
     const state = this.#states.current();
     await this.#setup.forRequest(state);
 
-    const taskOptions = JSON.stringify([options.retry, options.flow, options.labels, options.overdue_after]);
+    const { retry, flow, labels, overdue_after, history } = options;
+    const taskOptions = JSON.stringify([handler, retry, flow, labels, overdue_after, history]);
     const sending = this.#whenToSend(state, timer, taskOptions);
     if (sending === "now") timer.check_ms = nextCheckMs(timer, this.#everyMs);
 
@@ -153,10 +160,9 @@ export class Timers<Tx> {
     try {
       const needsStamp = sending !== "by reconcile" && canReadStamps === "true";
       const stamp = needsStamp ? await this.#stamps.forSchedule(tx, key, state) : "";
-      const task = await this.#tasks.define(timer, stamp);
 
-      if (sending === "deferred") this.#deferred.add(task);
-      else if (sending === "now" && (await this.#create(state, task))) state.acceptedOptions.set(taskOptions, true);
+      if (sending === "deferred") this.#deferred.add({ timer, stamp, target: this.#tasks.target(), state });
+      else if (sending === "now" && (await this.#create(state, timer, stamp))) state.acceptedOptions.set(taskOptions, true);
       else timer.check_ms = 0;
     } catch (error) {
       // Remove the new row, because the caller may catch this error and still commit.
@@ -231,35 +237,28 @@ export class Timers<Tx> {
     throw withRemedy(new TypeError(`this application has no timer handler "${name}". ${remedy}`));
   }
 
-  /** In SQLite, the caller holds the only write lock, so `schedule` waits for xcron only if it needs the result. */
+  /** The caller holds locks, so it waits only if a lost task would be late, or xcron might refuse the timer. */
   #whenToSend(state: TimerState, timer: TimerRow, taskOptions: string): "now" | "deferred" | "by reconcile" {
     if (state.isDown) return "by reconcile";
-    if (this.#table.database.dialect !== "sqlite" || !this.#worksInBackground) return "now";
+    if (!this.#worksInBackground) return "now";
 
     const isRepairedInTime = state.hasReconciler && timer.due_ms > Date.now() + 3 * this.#everyMs;
     return isRepairedInTime && state.acceptedOptions.has(taskOptions) ? "deferred" : "now";
   }
 
   /** Returns whether xcron has the task, and throws if it never will. */
-  async #create(state: TimerState, task: NewTask): Promise<boolean> {
+  async #create(state: TimerState, timer: TimerRow, stamp: string): Promise<boolean> {
+    const task = await this.#tasks.define(timer, stamp);
+
     try {
-      const [problem] = await this.#tasks.create([task], { timeoutMs: this.#timeoutMs, retries: 0 });
-      if (problem) throw new RejectedError(problem);
+      const [creation] = await this.#tasks.create([task], { timeoutMs: this.#timeoutMs, retries: 0 });
+      if (creation?.problem) throw new RejectedError(creation.problem);
       return true;
     } catch (error) {
       if (isFinal(error) || !(error instanceof XcronError)) throw error;
       this.#setup.markDown(state, error);
       return false;
     }
-  }
-
-  #handleDeferredFailure(error: unknown): void {
-    const state = this.#states.current();
-    // The next `schedule` waits for xcron, so that its caller sees a lasting error.
-    state.acceptedOptions.clear();
-
-    if (isFinal(error)) this.#onError(error);
-    else this.#setup.markDown(state, error);
   }
 
   /** The background loop. It only saves requests some work, so timers also run where it is frozen. */
@@ -289,14 +288,18 @@ function checkLimit(name: string, limit: number | undefined): number | undefined
 }
 
 /** Validates the arguments of `schedule`, and returns the row of a timer that has no task yet. */
-function newTimer(key: string, handler: string, { afterMs, at, ...rest }: ScheduleOptions): TimerRow {
+function newTimer(key: string, handler: string, { afterMs, at, history, ...rest }: ScheduleOptions): TimerRow {
   const due_ms = Math.ceil(at ? Number(at) : Date.now() + afterMs);
   if ((at === undefined) === (afterMs === undefined) || Number.isNaN(new Date(due_ms).getTime())) {
     throw new TypeError("pass either `afterMs`, a number, or `at`, a date");
   }
 
+  if (history !== undefined && Object.keys(rest.labels ?? {}).length >= LABELS_MAX) {
+    throw new TypeError("a timer with `history` can have at most 7 labels, because xcron finds it through the eighth");
+  }
+
   const after_ms = at ? undefined : Math.max(Math.ceil(afterMs), 0);
-  const definition = JSON.stringify({ ...rest, handler, after_ms });
+  const definition = JSON.stringify({ ...rest, history: history === undefined ? undefined : { for: history }, handler, after_ms });
   if (encode(definition).length > DEFINITION_BYTES_MAX) {
     throw new TypeError(`a timer's body and options have at most ${DEFINITION_BYTES_MAX} bytes`);
   }

@@ -5,7 +5,7 @@ import { inMemory, openTimers } from "./timers.js";
 
 const node = sharedNode();
 const KEYS = ["a", "b", "c"];
-/** With SQLite, `schedule` waits for the task only if the timer is due this soon. */
+/** `schedule` waits for the task only if the timer is due this soon. */
 const SOON = { afterMs: 600_000 };
 
 /** Places three timers. The SDK's clock stands still, so that no handler is slow on a busy machine. */
@@ -65,16 +65,19 @@ test("a repeated batch runs no handler, and leaves the explanation to single cal
   expect(release).toHaveBeenCalledTimes(3);
 });
 
-test("a hung handler does not hold back the response to its batch", async () => {
-  const { sendBatch, release } = await openShop();
+test("a batch waits for its slow timer, and starts no other", async () => {
+  const { sendBatch, release, remaining } = await openShop();
   const began = gate();
-  release.mockResolvedValueOnce(undefined).mockImplementationOnce(() => new Promise(() => began.open()));
+  const ended = gate();
+  release.mockResolvedValueOnce(undefined).mockImplementationOnce(() => (began.open(), ended.opened));
 
   const reply = sendBatch();
   await began.opened;
   await vi.advanceTimersByTimeAsync(500);
+  ended.open();
 
-  expect((await reply).body).toBe('{"failed":["b","c"]}');
+  expect((await reply).body).toBe('{"failed":["c"]}');
+  expect(await remaining()).toEqual([{ id: "c" }]);
 });
 
 test("a batch that finds no free slot gets a busy response", async () => {

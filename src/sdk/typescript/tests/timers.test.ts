@@ -85,7 +85,7 @@ describe("with a frozen loop", () => {
     expect(onError.mock.calls.map(([error]) => String(error))).toEqual([expect.stringContaining(warning)]);
   });
 
-  test("SQLite does not wait for the task of a distant timer", async () => {
+  test("schedule does not wait for the task of a distant timer", async () => {
     const { network, place, taskOf } = await frozen();
     await place("first");
     const slow = gate();
@@ -97,11 +97,40 @@ describe("with a frozen loop", () => {
     await eventually(() => taskOf("second"));
   });
 
-  test("SQLite still reports invalid options at the call", async () => {
+  test("schedule still reports invalid options at the call", async () => {
     const { place } = await frozen();
     await place("first");
 
     await expect(place("second", { ...LATER, overdue_after: "soon" })).rejects.toThrow("overdue_after");
+  });
+
+  test("a refusal in the queue reaches a later checkout", async () => {
+    const { network, place, onError } = await frozen();
+    await place("first");
+    network.mockImplementation(async () => problem(401, "not_done", "never"));
+
+    await place("second");
+    await eventually(() => expect(onError).toHaveBeenCalled());
+
+    await expect(place("third")).rejects.toMatchObject({ status: 401 });
+  });
+
+  test("reconcile checks new timers without reading their tasks", async () => {
+    const { network, place, rows, timers } = await frozen();
+    for (let number = 0; number < 260; number++) await place(`order-${number}`);
+    network.mockClear();
+
+    await timers.reconcile();
+
+    expect(await rows("SELECT id FROM xcron_timers WHERE check_ms = 0")).toEqual([]);
+    expect(network.mock.calls.filter(([url, { method }]) => method === "GET" && url.includes("/v1/tasks"))).toEqual([]);
+  });
+
+  test("history needs room for the label of the key", async () => {
+    const { place } = await frozen();
+    const labels = Object.fromEntries([..."abcdefgh"].map((name) => [name, "1"]));
+
+    await expect(place("key", { ...LATER, labels, history: "90d" })).rejects.toThrow("at most 7 labels");
   });
 
   test("reconcile finds a lost task in a backlog without reading every task", async () => {

@@ -109,7 +109,7 @@ test.for([undefined, 7])("the option concurrency: %s is the limit of the timers'
 
 test.for(["", "/timers?token=secret&a=b"])("reconcile keeps a task whose URL ends in '%s'", async (path) => {
   const { timers } = await scheduled(() => {}, { reconcileEveryMs: 600_000 }, path);
-  await rows("UPDATE xcron_timers SET check_ms = 0");
+  await rows("UPDATE xcron_timers SET check_ms = 1");
   expect(await timers.reconcile()).toBe(0);
 });
 

@@ -4,7 +4,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { type Database, type Endpoint, type Job, type NewTask, Receiver, SqlStore, Timers, Xcron } from "xcron";
 
 type Work = { name: string; ms?: number; gate?: string; watch?: boolean; fail?: string };
-type Timer = { at?: string; after_ms?: number; handler?: string; overdue_after_ms?: number; then?: Work };
+type Timer = { at?: string; after_ms?: number; handler?: string; overdue_after_ms?: number; history_ms?: number; then?: Work };
 export type Order = Work & NewTask & Timer & { loose?: boolean };
 export type Effect = { name: string; what: string };
 export type Shop = ReturnType<typeof openShop>;
@@ -58,7 +58,8 @@ export function openShop<Tx>(database: Database<Tx>, loose: unknown, record: (tx
   async function act(action: string, order: Order): Promise<{ status: number; text: string }> {
     const { name, at, after_ms: afterMs, handler = "release", flow, retry, then: body } = order;
     const overdue_after = order.overdue_after_ms ? `${order.overdue_after_ms}ms` : undefined;
-    const options = { flow, retry, body, overdue_after };
+    const history = order.history_ms ? `${order.history_ms}ms` : undefined;
+    const options = { flow, retry, body, overdue_after, history };
 
     const change = async (tx: Tx) => {
       if (action === "place") await record(tx, { name, what: "placed" });

@@ -38,10 +38,13 @@ class Arrivals:
         return now - max(0, offset - self._offset - 1)
 
 
-def run_batch(runs: Sequence[Run], handle: Callable[[Run], bool], sent_at: float, threads: int | None) -> list[str]:
+def run_batch(
+    runs: Sequence[Run], handle: Callable[[Run], bool], sent_at: float, threads: int | None, *, are_timers: bool
+) -> list[str]:
     """Handles the runs, and returns the ids of those that failed or did not finish in time.
 
-    Without `threads`, handlers run in the calling thread, so a slow one delays the response.
+    Without `threads`, handlers run in the calling thread, so a slow one delays the response. So does a slow timer,
+    because a platform that freezes the process after its response would keep the timer's transaction open.
     """
     header = runs[0].headers.get("xcron-timeout", "") if runs else ""
     timeout = float(header) if re.fullmatch(r"[0-9]{1,6}(\.[0-9]+)?", header) else math.inf
@@ -62,5 +65,5 @@ def run_batch(runs: Sequence[Run], handle: Callable[[Run], bool], sent_at: float
         pool = futures.ThreadPoolExecutor(threads, "xcron-batch")
         attempts = [pool.submit(contextvars.copy_context().run, attempt, run) for run in runs]
         futures.wait(attempts, None if timeout == math.inf else sent_at + timeout * RESPONSE_SHARE - time.monotonic())
-        pool.shutdown(wait=False, cancel_futures=True)
+        pool.shutdown(wait=are_timers, cancel_futures=True)
     return [run.id for run in runs if run.id not in done]

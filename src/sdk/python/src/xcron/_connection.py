@@ -7,8 +7,9 @@ from contextlib import closing
 from typing import Any, Literal, TypeAlias
 
 from ._bridge import is_driven, wait
-from ._deadlines import CALLER_SECS, Deadline, current_deadline, cut
+from ._deadlines import CALLER_SECS, Deadline, current_deadline
 from ._errors import XcronError
+from ._sockets import DriverSocket
 
 Dialect: TypeAlias = Literal["postgresql", "mysql", "sqlite"]
 Row: TypeAlias = tuple[Any, ...]
@@ -98,6 +99,7 @@ class Connection:
         else:
             self.driver, self.dialect = _unwrap(tx)
             self._style = "qmark" if self.dialect == "sqlite" else "format"
+        self._socket = DriverSocket(self.driver)
 
     def run(self, statement: str, *values: object) -> list[Row]:
         """Executes a statement and returns its rows. Each `?` in the statement stands for one of `values`."""
@@ -120,7 +122,7 @@ class Connection:
     def cut(self) -> None:
         """Makes a blocking call on this connection fail. Any thread may call this."""
         if not self._is_async and not self.is_released():
-            cut(self.driver)
+            self._socket.cut()
 
     def _execute(self, statement: str, values: Row) -> list[Row]:
         marker, numbers = {"qmark": "?", "numeric_dollar": "${}"}.get(self._style, "%s"), itertools.count(1)

@@ -1,19 +1,17 @@
 """Ends the wait for a database that has gone silent, as after a failover.
 
-DB-API has no timeouts, so a thread shuts the connection's socket down. The driver then fails, and its pool discards the
+DB-API has no timeouts, so a thread cuts the connection (`_sockets`). The driver then fails, and its pool discards the
 connection. On an asyncio connection, `_bridge.wait` cancels the call instead, which has the same effect in SQLAlchemy.
 """
 
 import contextvars
 import logging
 import math
-import os
-import socket
 import threading
 import time
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
-from typing import Any, Self
+from contextlib import contextmanager
+from typing import Self
 
 from ._errors import XcronError
 from ._process import PerProcess
@@ -36,22 +34,11 @@ def current_deadline() -> "Deadline | None":
     return getattr(_thread, "deadline", None)
 
 
-def cut(driver: Any) -> None:
-    """Shuts down the socket of a driver's connection, which wakes the thread that is reading from it."""
-    with suppress(Exception):
-        if hasattr(driver, "fileno"):
-            with socket.socket(fileno=os.dup(driver.fileno())) as duplicate:
-                duplicate.shutdown(socket.SHUT_RDWR)
-            return
-
-        # PyMySQL has no method that returns its socket, and its `close` waits for the reader.
-        for value in list(vars(driver).values()):
-            if isinstance(value, socket.socket):
-                value.shutdown(socket.SHUT_RDWR)
-
-
 class Deadline:
-    """Calls `on_expiry` from another thread once a step of the block has taken `seconds`."""
+    """Calls `on_expiry` from another thread once a step of the block has taken `seconds`.
+
+    The block's end waits for that call, because the process may be frozen after its response.
+    """
 
     def __init__(self, seconds: float, on_expiry: Callable[[], object]) -> None:
         self.seconds = seconds
@@ -59,6 +46,7 @@ class Deadline:
         self._lock = threading.Lock()
         self._expires_at = math.inf
         self._error: XcronError | None = None
+        self._expiry: threading.Thread | None = None
         # Set while a handler runs.
         self._is_gone: Callable[[], bool] | None = None
 
@@ -74,6 +62,8 @@ class Deadline:
         _thread.deadline = self._outer
         with self._lock:
             self._expires_at = math.inf
+        if self._expiry:
+            self._expiry.join()
 
         if self._error and isinstance(error, Exception) and error is not self._error:
             raise self._error from error
@@ -141,7 +131,9 @@ class Deadline:
     def _fail(self, message: str) -> None:
         if not self._error:
             self._error = XcronError(message)
-            self._on_expiry()
+            # A cancel request can take seconds, which must not delay other deadlines.
+            self._expiry = threading.Thread(target=self._on_expiry, name="xcron-expiry", daemon=True)
+            self._expiry.start()
 
 
 class _Watchdog:

@@ -278,7 +278,11 @@ class Receiver:
         # By default a WSGI handler stays on the request's thread, because it may use thread-locals such as a
         # connection.
         threads = self._batch_concurrency or (1 if loop else None)
-        failed = run_batch(runs, lambda run: self._run(handler, run, loop, test_calls).status == 200, sent_at, threads)
+
+        def succeeds(run: Run) -> bool:
+            return self._run(handler, run, loop, test_calls).status == 200
+
+        failed = run_batch(runs, succeeds, sent_at, threads, are_timers=_serves_timers(handler))
         return Response(200, json.dumps({"failed": failed}).encode())
 
     def _run(self, handler: Handler, run: Run, loop: Loop, test_calls: bool) -> Response:

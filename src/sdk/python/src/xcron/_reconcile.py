@@ -1,4 +1,4 @@
-"""Repairs the xcron task of every overdue timer. Retrying is left to xcron, so that it can alert on failures."""
+"""Makes sure that new and overdue timers have a task. Retrying is left to xcron, so that it can alert on failures."""
 
 import enum
 import re
@@ -58,6 +58,16 @@ def next_step(task: Task | None, tasks: TimerTasks, latest_ms: int) -> NextStep:
     return NextStep.REDRIVE if _open_failures(task) else NextStep.REARM
 
 
+def _is_new(timer: TimerRow) -> bool:
+    """Whether `schedule` has not waited for the timer's task, which cannot have run yet."""
+    return bool(timer.token) and timer.check_ms == 0 and timer.due_ms > now_ms()
+
+
+def _is_proof(task: Task) -> bool:
+    """Whether the task has ended without a failure, and its timer has asked to keep that outcome."""
+    return bool(task.get("history")) and task["status"] != "pending" and not _open_failures(task)
+
+
 def _open_failures(task: Task) -> list[FireRef]:
     run_ids = [outcome["fire_id"] for outcome in task["outcomes"] if outcome.get("open")]
     return [{"task": task["id"], "fire_id": run_id} for run_id in run_ids if run_id]
@@ -79,19 +89,19 @@ class Reconciliation:
     failure: str | None = None
     # The ids of tasks that a list has shown to need no repair.
     waiting: set[str] = field(default_factory=set)
+    has_listed: bool = False
 
     def run(self) -> int:
         began = now_ms()
         deadline = time.monotonic() + RECONCILE_SECS_MAX
 
-        page = self._read_page(began)
-        if len(page) == PAGE_ROWS:
-            self._list_waiting(began)
+        while page := self._read_page(began):
+            if len(page) == PAGE_ROWS and not self.has_listed and not all(map(_is_new, page)):
+                self._list_waiting(began)
 
-        while page and self._handle(page, deadline):
-            if len(page) < PAGE_ROWS or time.monotonic() > deadline:
+            has_stored = self._handle(page, deadline)
+            if not has_stored or len(page) < PAGE_ROWS or time.monotonic() > deadline:
                 break
-            page = self._read_page(began)
 
         if self.failure:
             raise XcronError(self.failure)
@@ -102,6 +112,7 @@ class Reconciliation:
 
     def _list_waiting(self, before_ms: int) -> None:
         """Finds the intact tasks of a backlog. A request for each would delay repairs, and slow the handlers."""
+        self.has_listed = True
         # Starting at the oldest unchecked row lets the next call continue a list that this call cannot finish.
         oldest = "SELECT MIN(due_ms) FROM {table} WHERE check_ms < ?"
         ((since_ms,),) = self.database.run_internal(lambda rows: rows.run(oldest, before_ms))
@@ -121,7 +132,9 @@ class Reconciliation:
         Returns false if other transactions have locked all the rows, because reading again would return the same page.
         """
         changes: dict[TimerRow, TimerRow] = {}
+        new: list[TimerRow] = []
         lost: list[TimerRow] = []
+        proofs: set[TimerRow] = set()
         redrives: list[FireRef] = []
         for timer in page:
             if time.monotonic() > deadline:
@@ -130,6 +143,9 @@ class Reconciliation:
             # behind the other due rows, and the next call of `reconcile` tries it again.
             changes[timer] = timer._replace(check_ms=now_ms())
             if not timer.token:
+                continue
+            if _is_new(timer):
+                new.append(timer)
                 continue
             if timer.task_id in self.waiting:
                 changes[timer] = self._checked(timer)
@@ -144,16 +160,19 @@ class Reconciliation:
             step = next_step(task, self.tasks, max(timer.due_ms, now_ms()) + self.every_ms)
             if task and step is NextStep.REDRIVE:
                 redrives += _open_failures(task)[-1:]
+            if task and _is_proof(task):
+                proofs.add(timer)
             if step is NextStep.REARM:
                 lost.append(timer)
             else:
                 changes[timer] = self._checked(timer)
 
+        # Most new timers have their task. Creating them all takes one request, and reading them would take one each.
+        changes |= {timer: self._checked(timer) for timer in self._create(new)}
         rearmed = self._rearm(lost) if lost else {}
         self.tasks.redrive(redrives)
         has_stored = self.database.run_internal(lambda rows: _store(rows, changes | rearmed))
-        delete_tasks(self.tasks.client, list(rearmed))
-        self.created += len(rearmed)
+        delete_tasks(self.tasks.client, [timer for timer in rearmed if timer not in proofs])
         return has_stored
 
     def _rearm(self, lost: list[TimerRow]) -> dict[TimerRow, TimerRow]:
@@ -163,12 +182,20 @@ class Reconciliation:
         current = set(self.database.run_internal(lambda rows: rows.read([timer.id for timer in lost])))
         renewed = {timer: self._checked(timer._replace(arms=timer.arms + 1)) for timer in lost if timer in current}
 
-        problems = self.tasks.create(list(renewed.values()), self.stamp)
-        for timer, problem in zip(list(renewed), problems, strict=True):
+        accepted = set(self._create(list(renewed.values())))
+        return {timer: replacement for timer, replacement in renewed.items() if replacement in accepted}
+
+    def _create(self, timers: list[TimerRow]) -> list[TimerRow]:
+        """Creates the missing tasks, and returns the timers that have one now."""
+        accepted = []
+        for timer, (problem, is_new) in zip(timers, self.tasks.create(timers, self.stamp), strict=True):
             if problem:
                 self.failure = f"xcron has refused the timer {timer.id!r}: {problem['detail']}"
-                del renewed[timer]
-        return renewed
+                continue
+
+            accepted.append(timer)
+            self.created += is_new
+        return accepted
 
     def _checked(self, timer: TimerRow) -> TimerRow:
         return timer._replace(check_ms=next_check_ms(timer, now_ms(), self.every_ms))

@@ -1,11 +1,12 @@
 """The requests to xcron that `schedule` and `cancel` leave to a thread. No timer is lost if they are never sent."""
 
+import json
 import logging
 import threading
 import time
 from collections import deque
+from contextlib import suppress
 from functools import partial
-from itertools import groupby
 from typing import NamedTuple
 
 from ._cache import Cache
@@ -14,13 +15,15 @@ from ._errors import RejectedError, XcronError
 from ._reconcile import PAGE_ROWS
 from ._sql import Rows
 from ._timer_setup import Setup
-from ._timer_tasks import TimerRow, delete_tasks
+from ._timer_tasks import TimerRow, delete_tasks, now_ms
 from ._transactions import Transactions
 
 log = logging.getLogger("xcron")
 
 # Beyond this many unsent tasks, the oldest are left to `reconcile`.
-UNSENT_MAX = 1000
+UNSENT_MAX = 10_000
+# The pause after a request that was not full, during which a busy process collects the tasks of its next one.
+PAUSE_SECS = 0.1
 # Limits on the cleanup of cancelled and replaced timers: the queue's length, and the wait for a commit. Beyond either,
 # the obsolete task stays in xcron, which costs one ignored callback.
 OBSOLETE_MAX = 10_000
@@ -33,8 +36,22 @@ class _UnsentTask(NamedTuple):
     timer: TimerRow
 
 
+class _ObsoleteTask(NamedTuple):
+    timer: TimerRow
+    has_history: bool
+    # The time of `time.monotonic` until which the timer's cancellation may still commit.
+    commit_until: float
+
+    def may_be_proof(self) -> bool:
+        """Whether the task must stay, because the cancellation may have been rolled back and the timer run."""
+        return self.has_history and self.timer.due_ms <= now_ms()
+
+
 class UnsentTasks:
-    """Creates tasks for callers that hold SQLite's write lock, and so should not wait for xcron."""
+    """Creates tasks for callers that hold locks, and so should not wait for xcron.
+
+    It never uses the database, because a process that is frozen in a transaction would keep that one's locks.
+    """
 
     def __init__(self, client: Client) -> None:
         self._client = client
@@ -51,8 +68,14 @@ class UnsentTasks:
 
     def _send_all(self) -> None:
         while page := self._take_page():
-            for (setup, stamp), group in groupby(page, lambda task: (task.setup, task.stamp)):
-                self._send(setup, stamp, [task.timer for task in group])
+            groups: dict[tuple[Setup, str], list[TimerRow]] = {}
+            for setup, stamp, timer in page:
+                groups.setdefault((setup, stamp), []).append(timer)
+
+            for (setup, stamp), timers in groups.items():
+                self._send(setup, stamp, timers)
+            if len(page) < PAGE_ROWS:
+                time.sleep(PAUSE_SECS)
 
     def _take_page(self) -> list[_UnsentTask]:
         with self._lock:
@@ -62,7 +85,7 @@ class UnsentTasks:
 
     def _send(self, setup: Setup, stamp: str, timers: list[TimerRow]) -> None:
         try:
-            for problem in setup.tasks(self._client).create(timers, stamp):
+            for problem, _ in setup.tasks(self._client).create(timers, stamp):
                 if problem:
                     raise RejectedError(problem)
         except XcronError as error:
@@ -77,20 +100,27 @@ class ObsoleteTasks:
     def __init__(self, client: Client, database: Transactions) -> None:
         self._client = client
         self._database = database
-        # Each timer, with the time until which its cancellation may still commit.
-        self._queue: deque[tuple[TimerRow, float]] = deque(maxlen=OBSOLETE_MAX)
+        self._queue: deque[_ObsoleteTask] = deque(maxlen=OBSOLETE_MAX)
 
     def add(self, timer: TimerRow) -> None:
-        self._queue.append((timer._replace(definition=""), time.monotonic() + COMMIT_WAIT_SECS_MAX))
+        has_history = False
+        # A damaged row must still be possible to cancel.
+        with suppress(ValueError, TypeError):
+            has_history = "history" in json.loads(timer.definition)
+
+        commit_until = time.monotonic() + COMMIT_WAIT_SECS_MAX
+        self._queue.append(_ObsoleteTask(timer._replace(definition=""), has_history, commit_until))
 
     def delete_committed(self) -> None:
         """Polls the rows to see which changes have committed, because DB-API has no commit hook."""
         queue = [self._queue.popleft() for _ in range(len(self._queue))]
         for start in range(0, len(queue), PAGE_ROWS):
             page = queue[start : start + PAGE_ROWS]
-            stored = self._database.run_internal(partial(Rows.read, ids=[timer.id for timer, _ in page]))
+            stored = self._database.run_internal(partial(Rows.read, ids=[task.timer.id for task in page]))
             live = {TimerRow(*row).token for row in stored}
 
             now = time.monotonic()
-            self._queue.extend((timer, until) for timer, until in page if timer.token in live and until > now)
-            delete_tasks(self._client, [timer for timer, _ in page if timer.token not in live])
+            self._queue.extend(task for task in page if task.timer.token in live and task.commit_until > now)
+
+            gone = [task for task in page if task.timer.token not in live]
+            delete_tasks(self._client, [task.timer for task in gone if not task.may_be_proof()])

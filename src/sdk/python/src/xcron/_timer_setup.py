@@ -37,11 +37,12 @@ class Setup:
 
     def __init__(self, tasks: TimerTasks, every: timedelta, concurrency: int | None) -> None:
         self.url = tasks.url
-        self.is_test_clock = False
         self.limit = concurrency or DEFAULT_CONCURRENCY
         # While xcron is down, `schedule` only writes rows.
         self.is_down = False
-        # The timers' options that xcron has accepted since the latest setup.
+        # Whether the latest setup has put the task that calls `reconcile`.
+        self.has_reconciler = False
+        # The handlers and options of the timers that xcron has accepted since the latest failure.
         self.accepted_options: Cache[bytes, bool] = Cache()
 
         self._tasks = tasks
@@ -80,6 +81,8 @@ class Setup:
         except XcronError as error:
             log.log(logging.DEBUG if self._is_failing else logging.WARNING, "the setup of timers failed: %s", error)
             self._is_failing = True
+            self.has_reconciler = False
+            self.accepted_options = Cache()
             self._due_at = time.monotonic()
             if is_final(error):
                 # xcron is up. `schedule` must contact it again, so that the application sees the refusal.
@@ -91,19 +94,19 @@ class Setup:
             self.is_down = False
             return None
         finally:
-            self.accepted_options = Cache()
             self._running.release()
 
     def _run(self, client: Client) -> None:
         flow = self._read(client)
         # On the test clock, the task of `reconcile` would add thousands of callbacks to each simulated day.
-        self.is_test_clock = client.request("GET", "/v1/clock")["frozen"]
-        if self.is_test_clock:
+        if client.request("GET", "/v1/clock")["frozen"]:
+            self.has_reconciler = False
             return
 
         if flow:
             self._set_limit(client, flow)
         self.tasks(client).put_reconciler(self._every)
+        self.has_reconciler = True
 
     def _read(self, client: Client) -> Flow | None:
         """Learns the limit from the timers' flow. Returns `None` if reading it is not allowed."""

@@ -12,12 +12,12 @@ from typing import Any, NamedTuple
 
 from ._client import Client
 from ._errors import RejectedError
-from .types import Callback, FireRef, Problem, Task
+from .types import BatchResult, Callback, FireRef, Problem, Task
 
 log = logging.getLogger("xcron")
 
 # The fields of a timer's definition that become fields of its task.
-TASK_OPTIONS = ("retry", "flow", "labels", "overdue_after")
+TASK_OPTIONS = ("retry", "flow", "labels", "overdue_after", "history")
 # xcron finds a key's tasks through this label, unless the timer's own labels leave no room for it.
 KEY_LABEL = "xcron-key"
 LABELS_MAX = 8
@@ -47,13 +47,26 @@ class TimerRow(NamedTuple):
     definition: str = ""
     due_ms: int = 0
     arms: int = 0
-    # When `Timers.reconcile` next checks that this timer has a working task, in Unix milliseconds. 0 if xcron does not
+    # When `Timers.reconcile` next checks that this timer has a working task, in Unix milliseconds. 0 if xcron may not
     # have the task yet.
     check_ms: int = 0
 
     @property
     def task_id(self) -> str:
         return f"timer-{self.token}-{self.arms}"
+
+
+class Creation(NamedTuple):
+    """The result of creating a timer's task."""
+
+    # xcron's error, or `None` if xcron has the task now.
+    problem: Problem | None
+    is_new: bool
+
+    @classmethod
+    def of(cls, result: BatchResult) -> "Creation":
+        problem = result.get("problem")
+        return cls(None if problem and problem["code"] == "id_taken" else problem, result["status"] == 201)
 
 
 def delete_tasks(client: Client, timers: Sequence[TimerRow]) -> None:
@@ -81,15 +94,16 @@ class TimerTasks:
     def reconciler_id(self) -> str:
         return f"timers-reconcile-{digest(self.url)}"
 
-    def create(self, timers: Sequence[TimerRow], stamp: str) -> list[Problem | None]:
-        """Creates the timers' tasks. Returns xcron's error for each timer, or `None` if xcron now has its task."""
-        problems = self._create([self._task(timer, stamp) for timer in timers])
+    def create(self, timers: Sequence[TimerRow], stamp: str) -> list[Creation]:
+        """Creates the timers' tasks, unless they exist."""
+        results = self._create([self._task(timer, stamp) for timer in timers])
+
         # xcron rejects due times that have passed by its own clock. Create those tasks again, to run at once.
-        late = [index for index, problem in enumerate(problems) if problem and problem["code"] == "past"]
+        late = [index for index, (problem, _) in enumerate(results) if problem and problem["code"] == "past"]
         again = [self._task(timers[index], stamp) | {"schedule": {"after": "0s"}} for index in late]
-        for index, problem in zip(late, self._create(again), strict=True):
-            problems[index] = problem
-        return [None if problem and problem["code"] == "id_taken" else problem for problem in problems]
+        for index, result in zip(late, self._create(again), strict=True):
+            results[index] = result
+        return results
 
     def get(self, task_id: str) -> Task | None:
         try:
@@ -125,8 +139,8 @@ class TimerTasks:
             retry={"max_attempts": 1000, "initial_delay": every, "factor": 1, "max_delay": "7d"},
         )
 
-    def _create(self, tasks: list[Any]) -> list[Problem | None]:
-        return [result.get("problem") for result in self.client.batch(tasks)] if tasks else []
+    def _create(self, tasks: list[Any]) -> list[Creation]:
+        return [Creation.of(result) for result in self.client.batch(tasks)] if tasks else []
 
     def _task(self, timer: TimerRow, stamp: str) -> dict[str, Any]:
         definition = json.loads(timer.definition)
@@ -136,7 +150,10 @@ class TimerTasks:
         is_late = timer.arms and timer.due_ms < now_ms()
         schedule: dict[str, object] = {"at": due}
         if "after_ms" in definition:
-            schedule = {"after": f"{max(0, timer.due_ms - now_ms()) if timer.arms else definition['after_ms']}ms"}
+            # Only a `schedule` that waits for xcron sends the whole delay. Any other request may come much later.
+            is_from_schedule = timer.arms == 0 and timer.check_ms != 0
+            after_ms = definition["after_ms"] if is_from_schedule else max(0, timer.due_ms - now_ms())
+            schedule = {"after": f"{after_ms}ms"}
 
         options = {name: definition[name] for name in TASK_OPTIONS if definition.get(name) not in (None, "")}
         if len(labels := options.get("labels", {})) < LABELS_MAX:

@@ -31,7 +31,7 @@ from ._stamp_keeper import StampKeeper
 from ._stamps import MAY_READ_STAMPS, has_stamp, require_stamp
 from ._timer_queues import ObsoleteTasks, UnsentTasks
 from ._timer_setup import Setup, is_final
-from ._timer_tasks import EPOCH, TimerRow, TimerTasks, now_ms, to_ms
+from ._timer_tasks import EPOCH, LABELS_MAX, TimerRow, TimerTasks, now_ms, to_ms
 from ._transactions import Adapter, Database, Transactions
 
 log = logging.getLogger("xcron")
@@ -89,7 +89,7 @@ class Timers:
     `database` begins the SDK's own transactions, and must not depend on the current request.
 
     The SDK cuts a connection that has gone silent. It cannot reach one that a pool is still testing, as with
-    `pool_pre_ping`, or one of a driver without `fileno` other than PyMySQL. Set the driver's timeouts for those.
+    `pool_pre_ping`, and logs a warning instead. Set the driver's timeouts for that.
     """
 
     def __init__(
@@ -105,13 +105,14 @@ class Timers:
         concurrency: int | None = None,
         process_concurrency: int | None = None,
     ) -> None:
-        """`timeout` is how many seconds `schedule` waits for each node.
+        """`timeout` is how many seconds `schedule` waits for each node, if it must wait at all.
 
         `concurrency` is how many handlers run at once in all processes together, by default as many as they can take.
         `process_concurrency` is how many run at once in this process, by default that total limit, or else 3. Keep
         it at least two below the size of your pool.
 
-        `reconcile_every` is how often overdue rows are checked. Django's migration creates only the default `table`.
+        `reconcile_every` is how often new and overdue rows are checked. Django's migration creates only the default
+        `table`.
         """
         if not isinstance(client, Client) or not callable(database):
             raise TypeError(
@@ -186,13 +187,22 @@ class Timers:
         flow: str | None = None,
         labels: Mapping[str, str] | None = None,
         overdue_after: timedelta | str | None = None,
+        history: timedelta | str | None = None,
     ) -> None:
         """Sets or replaces the timer for `key`.
 
-        Takes effect only if `tx` commits, and works even while xcron is down. `overdue_after` is how long after its due
-        time xcron reports a timer that has not run.
+        Takes effect only if `tx` commits, and works even while xcron is down. It usually returns before xcron has the
+        timer's task. `overdue_after` is how long after its due time xcron reports a timer that has not run. `history`
+        is how long xcron keeps the outcome, up to 365 days.
         """
-        options = {"retry": retry, "flow": flow, "labels": labels, "overdue_after": overdue_after}
+        options: dict[str, object] = {"retry": retry, "flow": flow, "labels": labels, "overdue_after": overdue_after}
+        if history is not None:
+            if len(labels or {}) >= LABELS_MAX:
+                raise ValueError(
+                    "a timer with `history` can have at most 7 labels, because xcron finds it through the eighth"
+                )
+            options["history"] = {"for": history}
+
         definition = {"handler": handler, "body": body, **options}
         if isinstance(after, timedelta) and at is None:
             definition["after_ms"] = max(0, to_ms(after))
@@ -212,8 +222,8 @@ class Timers:
         rows = self._database.join(tx)
         timer = TimerRow(_checked(key), uuid.uuid4().hex, text.decode(), due_ms)
         setup = None if self._is_offline else self._current_setup(self._quick_client)
-        encoded_options = encode(options)
-        if setup and self._waits_for_xcron(rows, setup, timer, encoded_options):
+        encoded_options = encode([handler, options])
+        if setup and self._waits_for_xcron(setup, timer, encoded_options):
             timer = timer._replace(check_ms=max(due_ms, now_ms()) + to_ms(self._every))
 
         # Lock the row before creating the task, so that an early callback waits for this transaction to end.
@@ -267,7 +277,7 @@ class Timers:
     vars(receive)["xcron_deduplicates"] = True
 
     def reconcile(self) -> int:
-        """Replaces the lost xcron tasks of overdue timers, and retries failed ones.
+        """Creates the missing xcron tasks of new and overdue timers, and retries failed ones.
 
         Returns the number of tasks that were created. You need not call this, because a recurring xcron task triggers
         it.
@@ -349,16 +359,15 @@ class Timers:
         # The test may have reached another writer, which does not see the handler's lock.
         return not self._database.run_internal(Rows.has_several_writers)
 
-    def _waits_for_xcron(self, rows: Rows, setup: Setup, timer: TimerRow, options: bytes) -> bool:
+    def _waits_for_xcron(self, setup: Setup, timer: TimerRow, options: bytes) -> bool:
+        """The caller holds locks, so it waits only if a lost task would be late, or xcron might refuse the timer."""
         if setup.is_down:
             return False
-        if rows.dialect != "sqlite" or setup.is_test_clock:
+        if self._state().closed.is_set():
             return True
 
-        # The caller holds SQLite's only write lock. It waits only if `reconcile` could not create a lost task in time,
-        # or if xcron might refuse the options.
-        is_soon = timer.due_ms < now_ms() + 3 * to_ms(self._every)
-        return is_soon or not setup.accepted_options.get(options)
+        is_repaired_in_time = setup.has_reconciler and timer.due_ms > now_ms() + 3 * to_ms(self._every)
+        return not (is_repaired_in_time and setup.accepted_options.get(options))
 
     def _create_task(self, setup: Setup, timer: TimerRow, stamp: str, options: bytes) -> bool:
         """Returns whether xcron has the task now. Does not wait for xcron if the timer's `check_ms` is 0."""
@@ -368,7 +377,7 @@ class Timers:
             return False
 
         try:
-            (problem,) = setup.tasks(self._quick_client).create([timer], stamp)
+            ((problem, _),) = setup.tasks(self._quick_client).create([timer], stamp)
             if problem:
                 raise RejectedError(problem)
         except XcronError as error:
@@ -404,7 +413,9 @@ class Timers:
         return setup
 
     def _new_state(self) -> _ProcessState:
-        return _ProcessState(UnsentTasks(self._client), ObsoleteTasks(self._client, self._database))
+        # A retry after a freeze would send the delay that remained before it.
+        unsent = UnsentTasks(self._client._with(timeout=5, retries=0))
+        return _ProcessState(unsent, ObsoleteTasks(self._client, self._database))
 
     def _state(self) -> _ProcessState:
         state = self._states.get()

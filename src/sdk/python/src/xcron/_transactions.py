@@ -20,9 +20,10 @@ from typing import Any, TypeAlias, TypeVar, cast
 
 from ._bridge import APP_LOOP, drive, is_driven, wait
 from ._connection import LOCK_TIMEOUT, SERIALIZATION_FAILURE, Connection, error_codes
-from ._deadlines import STEP_SECS, Deadline, cut
+from ._deadlines import STEP_SECS, Deadline
 from ._errors import DatabaseSetupError
 from ._handlers import Loop, resolve
+from ._sockets import DriverSocket
 from ._sql import Rows, Table
 
 T = TypeVar("T")
@@ -45,8 +46,8 @@ class Adapter:
     """Runs the coroutine of an `async` handler inside the transaction."""
     guard: Callable[[Any], AbstractContextManager[object]] = nullcontext
     """A context manager around a timer's handler, which keeps the handler from committing."""
-    find_driver: Callable[[], Callable[[], Any]] = lambda: lambda: None
-    """Returns a function with which another thread gets this thread's driver connection, while `begin` is using it."""
+    find_socket: Callable[[], Callable[[], DriverSocket]] = lambda: lambda: DriverSocket(None)
+    """Returns a function with which another thread gets this thread's socket, while `begin` is using it."""
 
     def __call__(self) -> Any:
         return self.begin()
@@ -58,9 +59,9 @@ class _Watch:
     SQLite gets no deadline: it has no network, and waits for its write lock as long as the application has allowed.
     """
 
-    def __init__(self, driver: Callable[[], Any], on_expiry: Callable[[], None], is_sqlite: bool) -> None:
+    def __init__(self, socket: Callable[[], DriverSocket], on_expiry: Callable[[], None], is_sqlite: bool) -> None:
         self.deadline = Deadline(math.inf if is_sqlite else STEP_SECS, self._abandon)
-        self._cut: Callable[[], None] = lambda: cut(driver())
+        self._cut: Callable[[], None] = lambda: socket().cut()
         self._on_expiry = on_expiry
 
     def attach(self, connection: Connection) -> None:
@@ -109,13 +110,17 @@ class Transactions:
         `is_callback` means that the work runs a handler, and is not nested in the transaction of a test. `on_expiry` is
         called from another thread when the database has not responded in time, even if this thread stays blocked.
         """
-        watch = _Watch(self.adapter.find_driver(), on_expiry, self._is_sqlite)
+        watch = _Watch(self.adapter.find_socket(), on_expiry, self._is_sqlite)
         with watch.deadline:
             opened = self.adapter.begin()
 
         def run() -> T:
             with watch.deadline, self._transaction(opened, is_callback, watch) as (tx, rows):
-                return work(tx, rows)
+                result = work(tx, rows)
+
+            # A commit that waits for a synchronous standby succeeds when it is cancelled.
+            watch.deadline.raise_if_expired()
+            return result
 
         if hasattr(opened, "__enter__") or not isinstance(opened, AbstractAsyncContextManager) or is_driven():
             return run()

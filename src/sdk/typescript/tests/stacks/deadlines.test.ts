@@ -19,7 +19,8 @@ describe.each([
     test.for(Object.entries(STEPS))("silence at the step %s", async ([, step]) => {
       const { discarded } = await expectRecovery(node, server.url, (url) => open(url, 3), step);
 
-      if (CAN_DISCARD.includes(name)) await discarded;
+      // Drizzle hands its connection over only after BEGIN.
+      if (CAN_DISCARD.includes(name) || (name === "Drizzle" && step !== STEPS.begin)) await discarded;
     });
   });
 });

@@ -18,6 +18,7 @@ from .._handlers import Response, resolve
 from .._job import Job
 from .._receiver import BODY_BYTES_MAX, Handler, JobHandler, Receiver
 from .._run import Run
+from .._sockets import DriverSocket
 from .._transactions import Adapter, Database
 
 __all__ = ["callback", "database", "long_job"]
@@ -96,11 +97,12 @@ def database(using: str = DEFAULT_DB_ALIAS, *, same_as: Collection[str] = ()) ->
                 transaction.on_commit(deadline.lift, using)
             yield connections[using]
 
-    def find_driver() -> Callable[[], Any]:
+    def find_socket() -> Callable[[], DriverSocket]:
         wrapper = connections[using]
-        return lambda: wrapper.connection
+        persistent = DriverSocket(wrapper.connection)
+        return lambda: persistent if wrapper.connection is persistent.driver else DriverSocket(wrapper.connection)
 
-    return Adapter(begin, checked, _complete, find_driver=find_driver)
+    return Adapter(begin, checked, _complete, find_socket=find_socket)
 
 
 def _complete(handler: Awaitable[object]) -> object:
