@@ -40,7 +40,7 @@ long_unit_tests=(
     gossip::tests::cluster:: replicas_at_different_positions nodes_that_are_told_at_the_same_time
     tests::damage:: tests::stress:: wal::tests::crash:: an_interrupted_ a_flush_that_breaks_off the_store_and_its_views_are_ordered
     tests::mixed:: dues_match_a_slow windows_have_the_due_times clocks_show_what_the_zone_database_says
-    tests::at_random:: tests::corpus::
+    tests::at_random:: tests::corpus:: periods::tests::year::
     users_text_stays_text_and_fits no_field_stores_an_endless_text lasting_work_is_told_within the_chain_neither_stops_nor_forks
     the_backlog_of_a_target_does_not_affect each_way_finds_each_task_once missed_over_years missed_dues_are_counted
     the_names_of_one_namespace_do_not_push window::tests::nothing_is_lost shares::laws_hold it_starts_what_finish_and_pop_would

@@ -9,6 +9,7 @@ use crate::task::ids::validate_task_id;
 use crate::task::schedule::in_zone_of;
 use crate::task::written::report_notes;
 use xcron_client::Response;
+use xcron_core::features::periods::notes::join_labels;
 use xcron_types::json::Timestamp;
 use xcron_types::tasks::{BackfillRequest, BackfillResponse, DateOrTime};
 use xcron_types::text::counted;
@@ -96,7 +97,7 @@ impl Backfill {
     fn summary(&self, id: &str, totals: &Totals, response: &RangeResponse) -> String {
         // For a task that processes days, weeks or months, the response names them.
         let details = match &response.value.periods {
-            Some(labels) if !labels.is_empty() => format!(" for {}", labels.join(", ")),
+            Some(labels) if !labels.is_empty() => format!(" for {}", join_labels(labels)),
             _ if totals.done > 0 => format!(", and {} left out as done or under way", totals.done),
             _ => String::new(),
         };

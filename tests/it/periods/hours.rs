@@ -1,9 +1,14 @@
 //! Tasks whose periods are hours. `core/features/periods/tests/year.rs` simulates a year of them.
 
+use hyper::Method;
 use serde_json::{Value, json};
 
 use super::says;
 use crate::failures::Setup;
+use crate::flows::call;
+use crate::harness::eventually;
+use crate::harness::node::Place;
+use crate::harness::sink::Sink;
 
 fn hourly(zone: &str) -> Value {
     json!({"schedule": {"cron": "0 * * * *", "timezone": zone}, "period": {"unit": "hour"}})
@@ -86,8 +91,39 @@ async fn a_renamed_task_must_begin_after_the_last_closed_hour() {
     setup.advance("150m");
     setup.types("task pause old", 0, "");
 
-    setup.applies(&[("new", from("2027-01-01T02+01:00"))], 1, "2027-01-01T01Z");
+    setup.applies(
+        &[("new", from("2027-01-01T02+01:00"))],
+        2,
+        "would repeat 2027-01-01T01Z",
+    );
     setup.applies(&[("new", from("2027-01-01T03+01:00"))], 0, "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn hours_are_refused_during_an_upgrade() {
+    let place = Place::new();
+    let node = place.node().argument("--allow-downgrade").start().await;
+    let mut task = hourly("UTC");
+    task["callback"] = json!({"url": "http://127.0.0.1:9/"});
+
+    let reply = node
+        .client()
+        .request(Method::PUT, "/v1/tasks/t", task.to_string())
+        .await;
+    says(&reply.expect("a response").text(), "complete the upgrade");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_day_hears_from_its_parent_during_an_upgrade() {
+    let (place, sink) = (Place::new(), Sink::start().await);
+    let node = place.node().argument("--allow-downgrade").start().await;
+    let callback = json!({"url": sink.url("/ok/")});
+    let mut task = json!({"schedule": {"every": "1s"}, "period": {"unit": "day"}, "callback": callback});
+    call(&mut node.client(), Method::PUT, "/v1/tasks/parent", task.clone()).await;
+    task["needs"] = json!({"tasks": ["parent"]});
+    call(&mut node.client(), Method::PUT, "/v1/tasks/child", task).await;
+
+    eventually("the child has run", async || sink.of("child").pop()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

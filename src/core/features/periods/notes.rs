@@ -17,7 +17,7 @@ const DATES_NAMED: usize = 12;
 const PERIOD_IS_MISSED: &str = "its due time has passed, so the period is missed until you run or resolve it.";
 
 /// Joins labels with commas for a message. A long list is shortened to its first labels, its last label and the total.
-pub(crate) fn join_labels(labels: &[String]) -> String {
+pub fn join_labels(labels: &[String]) -> String {
     match labels {
         [.., last] if labels.len() > DATES_NAMED => format!(
             "{}, ... {last} ({} in all)",

@@ -135,13 +135,16 @@ impl Cluster {
     /// Does all that the task can do now. With `has_failure`, the first run fails.
     pub(super) fn work(&mut self, task: &str, mut has_failure: bool) {
         let mut view = self.view(task);
+        while let Some(op) = open_due(&view.task, &view.state, RestoredLedgers::default(), self.now_ms) {
+            self.group.apply(op);
+            view.state = self.group.state_of(view.task.id.key());
+        }
+
         loop {
             let state = &view.state;
             let is_due = |run: &&LiveFire| run.at_ms() <= self.now_ms && !state.is_held(run);
 
-            let op = if let Some(op) = open_due(&view.task, state, RestoredLedgers::default(), self.now_ms) {
-                op
-            } else if let Some(run) = state.live.iter().find(is_due) {
+            let op = if let Some(run) = state.live.iter().find(is_due) {
                 self.attempt(&view, run.fire, std::mem::take(&mut has_failure))
             } else if let Some(op) = self.check_parents(&view) {
                 op
@@ -240,7 +243,15 @@ fn the_bytes_of_an_hour_and_of_its_questions_are_frozen() {
         hex(&of_hour),
         hex(&of_day.dates_only()),
     ];
-    assert_eq!(bytes, ["", "", "", ""]);
+    assert_eq!(
+        bytes,
+        [
+            "43572b468e5c223b4bf7501a24b4d0bb",
+            "01040100e805000080dddb010104e8ca1ee8ca1e0000000000000000000000",
+            "0cf67fc72b3c86c7a454f6d86b43ed249ec6029ec60280c8a59cc03480a5819ec03401",
+            "010cf67fc72b3c86c7a454f6d86b43ed249ec602a0c602"
+        ]
+    );
 }
 
 #[test]
@@ -366,7 +377,7 @@ fn a_callback_must_tell_the_repeated_hour_from_the_first() {
         let definition = json!({
             "schedule": {"cron": "0 * * * *", "timezone": zone},
             "period": {"unit": "hour"},
-            "callback": {"url": "http://x/", "body": {"hour": text}},
+            "callback": {"url": "http://x/", "body": {"hour": text}, "template": true},
         });
         let result = read::whole(definition.to_string().as_bytes(), "default", 1);
         assert_eq!(result.is_ok(), is_valid, "{zone} {text}");

@@ -65,8 +65,8 @@ impl Year {
     fn run_until(&mut self, end: &str, other_zones: &[&'static str]) {
         let end_ms = ms(end);
         while self.cluster.now_ms < end_ms {
-            let is_outage = self.below(100) == 0;
-            let longest_step_ms = if is_outage { 72 * HOUR_MS } else { 3 * HOUR_MS };
+            let is_outage = self.below(50) == 0;
+            let longest_step_ms = if is_outage { 72 * HOUR_MS } else { 6 * HOUR_MS };
             self.cluster.now_ms += self.below(longest_step_ms);
 
             self.operate(other_zones);
@@ -77,7 +77,7 @@ impl Year {
                 order.reverse();
             }
             for task in order {
-                let has_failure = self.below(50) == 0;
+                let has_failure = self.below(30) == 0;
                 self.cluster.work(task, has_failure);
             }
         }
@@ -86,7 +86,7 @@ impl Year {
     /// Lets the operator act now and then.
     fn operate(&mut self, other_zones: &[&'static str]) {
         let task = self.one_of(&CHAIN);
-        match self.below(100) {
+        match self.below(60) {
             0..2 => {
                 let cron = self.one_of(if task == "report" { &DAILY_CRONS } else { &HOURLY_CRONS });
                 self.cluster.patch(task, &json!({"schedule": {"cron": cron}}));
@@ -98,8 +98,8 @@ impl Year {
                 };
                 self.cluster.write(task, pause).expect("paused");
             }
-            3..40 => self.resume_and_retry(task),
-            40..55 if !other_zones.is_empty() => {
+            3..30 => self.resume_and_retry(task),
+            30..50 if !other_zones.is_empty() => {
                 let zone = if self.below(3) == 0 {
                     self.zone
                 } else {
