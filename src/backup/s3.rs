@@ -183,7 +183,35 @@ fn build<'a>(bucket: &str, variables: impl Iterator<Item = &'a Variable>) -> obj
         retry_timeout: RETRY_TIMEOUT,
         ..RetryConfig::default()
     };
+    let builder = with_hosts_of_china(builder, bucket);
     builder.with_bucket_name(bucket).with_retry(retry).build()
+}
+
+/// Sets the endpoints for a region in China, unless the user has. `object_store` knows only `amazonaws.com`, where those
+/// regions have no hosts.
+fn with_hosts_of_china(mut builder: AmazonS3Builder, bucket: &str) -> AmazonS3Builder {
+    let region = builder.get_config_value(&Key::Region).unwrap_or_default();
+    if !region.starts_with("cn-") {
+        return builder;
+    }
+
+    let style = builder
+        .get_config_value(&Key::VirtualHostedStyleRequest)
+        .unwrap_or_default();
+    let is_bucket_in_host = ["1", "true", "on", "yes", "y"].contains(&style.to_ascii_lowercase().as_str());
+    let s3 = if is_bucket_in_host {
+        format!("{bucket}.s3")
+    } else {
+        "s3".to_owned()
+    };
+
+    // `Key::S3Endpoint` takes precedence over `Key::Endpoint`.
+    for (key, service) in [(Key::Endpoint, s3.as_str()), (Key::StsEndpoint, "sts")] {
+        if builder.get_config_value(&key).is_none() {
+            builder = builder.with_config(key, format!("https://{service}.{region}.amazonaws.com.cn"));
+        }
+    }
+    builder
 }
 
 fn variable_error(variable: &str, reason: &str) -> BackupError {

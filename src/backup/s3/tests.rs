@@ -118,3 +118,33 @@ fn a_path_is_used_as_typed_and_also_read_in_its_encoded_form() {
         [true, false, false]
     );
 }
+
+/// The client's settings, which include the URLs that it will call.
+fn settings(pairs: &[(&str, &str)]) -> String {
+    install_tls_provider();
+    let web_identity = [("AWS_WEB_IDENTITY_TOKEN_FILE", "token"), ("AWS_ROLE_ARN", "role")];
+    let variables = variables(&[pairs, &web_identity].concat()).expect("valid");
+    format!("{:?}", variables.open("b").expect("valid"))
+}
+
+#[test]
+fn a_region_in_china_has_its_own_hosts() {
+    let region = ("AWS_REGION", "cn-north-1");
+    for (pairs, url) in [
+        (&[region][..], "https://s3.cn-north-1.amazonaws.com.cn/b"),
+        (&[region], "https://sts.cn-north-1.amazonaws.com.cn"),
+        (
+            &[region, ("AWS_VIRTUAL_HOSTED_STYLE_REQUEST", "true")],
+            "https://b.s3.cn-north-1.amazonaws.com.cn",
+        ),
+        (&[region, ("AWS_ENDPOINT", "https://store")], "https://store/b"),
+        (&[region, ("AWS_ENDPOINT_URL_S3", "https://store")], "https://store/b"),
+        (
+            &[("AWS_DEFAULT_REGION", "cn-northwest-1")],
+            "https://s3.cn-northwest-1.amazonaws.com.cn/b",
+        ),
+        (&[("AWS_REGION", "eu-west-1")], "https://s3.eu-west-1.amazonaws.com/b"),
+    ] {
+        assert!(settings(pairs).contains(&format!("{url:?}")), "{url}");
+    }
+}
