@@ -280,8 +280,15 @@ fn request(config: &BTreeMap<String, String>) -> Result<Value, String> {
             .get("method")
             .map(|method| ("method".to_owned(), json!(method.to_uppercase()))),
     );
-    if let Some(body) = config.get("body") {
-        callback.insert("body_text".to_owned(), json!(body));
+    // Without a body of its own, a callback with one of these methods would send `{}`.
+    let has_default_body = callback
+        .get("method")
+        .is_none_or(|method| ["POST", "PUT", "PATCH"].iter().any(|name| method == name));
+    if config.contains_key("body") || has_default_body {
+        callback.insert(
+            "body_text".to_owned(),
+            json!(config.get("body").map_or("", String::as_str)),
+        );
     }
     if let Some(timeout) = config.get("timeout").map(|timeout| timeout.trim()) {
         let unit = if timeout.ends_with(|c: char| c.is_ascii_digit()) {
@@ -302,7 +309,7 @@ fn request(config: &BTreeMap<String, String>) -> Result<Value, String> {
         None => Vec::new(),
     };
     let mut named = Map::new();
-    for header in &headers {
+    for header in headers.iter().filter(|header| !header.is_empty()) {
         let (name, value) = header
             .split_once(':')
             .ok_or_else(|| format!("header {header:?} has no colon"))?;
@@ -345,7 +352,10 @@ mod tests {
         .expect("a list");
         let places: Vec<&str> = found.not_imported.iter().map(|(place, _)| place.as_str()).collect();
         assert_eq!((places, found.jobs.len()), (vec!["job 1", "b", "a"], 1));
-        assert_eq!(found.jobs[0].task["callback"], json!({"url": "http://h/"}));
+        assert_eq!(
+            found.jobs[0].task["callback"],
+            json!({"url": "http://h/", "body_text": ""})
+        );
         assert_eq!(found.jobs[0].task["paused"], json!({"note": "disabled in dkron"}));
     }
 
@@ -380,6 +390,15 @@ mod tests {
             job.dues_ms.as_ref().map(|dues| dues[0]),
             Some(1_772_319_600_000 + 86_400_000)
         );
+    }
+
+    #[test]
+    fn a_job_without_a_body_sends_none() {
+        for (method, body) in [("put", json!("")), ("GET", Value::Null)] {
+            let config = json!({"url": "http://h/", "method": method, "headers": "[\"\"]"});
+            let found = read_one(&json!({"schedule": "@daily", "executor": "http", "executor_config": config}));
+            assert_eq!(found.jobs[0].task["callback"]["body_text"], body, "{method}");
+        }
     }
 
     #[test]
