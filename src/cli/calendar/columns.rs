@@ -238,9 +238,10 @@ pub(super) fn assign_roles<'r>(
 
 /// The role that a column's heading suggests, or `Unknown` if the heading is not recognised.
 fn role_from_heading(heading: &str, cells: &[Cell<'_>], date_format: Option<&str>) -> Column {
+    let may_hold_own_dates = words::is_in("id index starttime endtime", heading);
     match words::column(heading) {
         // These columns are normally ignored, but some tables have the row's dates in them.
-        Column::Ignored if may_hold_own_dates(heading) && has_dates(cells, date_format) => Column::Unknown,
+        Column::Ignored if may_hold_own_dates && has_dates(cells, date_format) => Column::Unknown,
         role => role,
     }
 }
@@ -299,7 +300,10 @@ fn check_unknown_column(cells: &[Cell<'_>], table: &TableContext<'_>) -> Content
 
     if cells.iter().all(|cell| words::yes_or_no(cell.text).is_some()) {
         // The column may say which rows are holidays. It is unclear, unless `--as` says what all rows are.
-        return check_yes_or_no_column(table);
+        if table.user_declared_content {
+            return ContentCheck::KeepRole;
+        }
+        return ContentCheck::Unclear(UnclearContent::YesOrNo);
     }
     if cells.iter().all(is_duration) {
         return ContentCheck::Unclear(UnclearContent::Durations);
@@ -310,20 +314,6 @@ fn check_unknown_column(cells: &[Cell<'_>], table: &TableContext<'_>) -> Content
         return ContentCheck::Unclear(UnclearContent::UnreadableDates);
     }
     ContentCheck::KeepRole
-}
-
-/// Judges an unrecognised column that has only "yes" and "no". It may say which rows are holidays, so the user must
-/// explain it. That is not needed after a flag such as `--as holidays`, which says that all rows are holidays.
-fn check_yes_or_no_column(table: &TableContext<'_>) -> ContentCheck {
-    if table.user_declared_content {
-        ContentCheck::KeepRole
-    } else {
-        ContentCheck::Unclear(UnclearContent::YesOrNo)
-    }
-}
-
-fn may_hold_own_dates(heading: &str) -> bool {
-    words::is_in("id index starttime endtime", heading)
 }
 
 /// Returns the heading of the column that has each row's date, or its start date if the row spans several days.

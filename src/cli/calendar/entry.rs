@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use jiff::civil::Weekday;
 use xcron_types::json::Date;
 
+use crate::calendar::dates::between;
 use crate::calendar::words::{self, Column, DayType};
 
 #[derive(Debug, Default, clap::Args)]
@@ -30,6 +31,18 @@ pub(crate) struct ImportFlags {
     /// Whether an end date, or the later of two dates in one entry, is the last day off (inclusive) or the day after it (exclusive)
     #[arg(long)]
     pub(super) end: Option<End>,
+}
+
+impl ImportFlags {
+    /// Fails because `text` may mention a day that the import would miss, unless `--as` confirms that none is missing.
+    pub(super) fn refuse_unread(&self, file_position: &str, text: &str) -> Result<(), String> {
+        if self.declared_content.is_some() {
+            return Ok(());
+        }
+        Err(format!(
+            "{file_position}: no dates are read from {text:?}: add a row for each, or pass --as holidays if the rows are complete"
+        ))
+    }
 }
 
 const MEANINGS: [(&str, DayType); 3] = [
@@ -206,7 +219,7 @@ impl Entry {
     /// Sets or corrects `day_type` from a marker in the entry's names, such as "(regional holiday)". If the type stays
     /// unknown and a name casts doubt on the day off, marks the entry as unclear.
     pub(super) fn infer_type_from_names(&mut self, weekend: &[Weekday]) {
-        let is_weekend = self.starts_and_ends_on(weekend);
+        let is_weekend = self.falls_on(weekend);
         self.apply_marker_in_names(is_weekend);
 
         if self.day_type.is_none() {
@@ -219,12 +232,13 @@ impl Entry {
         self.examine_name_parts();
     }
 
-    /// Whether the first and the last day of every span fall on one of these `weekdays`.
-    fn starts_and_ends_on(&self, weekdays: &[Weekday]) -> bool {
-        self.spans
+    /// Whether all days of the entry fall on these `weekdays`.
+    pub(super) fn falls_on(&self, weekdays: &[Weekday]) -> bool {
+        let mut days = self
+            .spans
             .iter()
-            .flat_map(|(first, last)| [first, last])
-            .all(|date| weekdays.contains(&date.0.weekday()))
+            .flat_map(|(first, last)| between(*first, *last).take(7));
+        days.all(|date| weekdays.contains(&date.0.weekday()))
     }
 
     /// Sets the type of day from a marker in the entry's names. A marker is a word for a type of day, such as
@@ -248,16 +262,11 @@ impl Entry {
             self.apply_type_from_name(day_type);
             // A Chinese calendar tags every day off, as in "元旦(休)". If this name has the tag, the rows without it must
             // not be assumed to be holidays.
-            self.count_day_off_tag_as_explicit_type();
-        }
-    }
-
-    /// Treats the tag in a name such as "元旦(休)", meaning "New Year (rest)", like a cell in a `type` column.
-    ///
-    /// Chinese calendars put this tag on every day off. So their rows without it must not be assumed to be holidays.
-    fn count_day_off_tag_as_explicit_type(&mut self) {
-        if self.names.iter().any(|name| has_chinese_day_off_tag(name)) {
-            self.has_explicit_type = true;
+            self.has_explicit_type |= self
+                .names
+                .iter()
+                .flat_map(|name| words::parts(name))
+                .any(|part| part == "休");
         }
     }
 
@@ -306,11 +315,6 @@ fn split_name(name: &str) -> Option<(String, String)> {
     let (prefix, rest) = name.split_once(['(', '（', '[', ':'])?;
     let suffix = rest.trim_end_matches([')', '）', ']']);
     Some((prefix.trim().to_owned(), suffix.trim().to_owned()))
-}
-
-/// Whether a name has the tag 休 ("rest"), with which Chinese calendars mark their days off.
-fn has_chinese_day_off_tag(name: &str) -> bool {
-    words::parts(name).any(|part| part == "休")
 }
 
 /// Whether the second part of a name may change the holiday's length or scope, as "afternoon", "3 days" and "Banks

@@ -17,8 +17,8 @@ mod labels;
 /// The iCalendar property with which Apple's calendars mark days off and make-up workdays (weekend days that are worked
 /// in exchange for a holiday). In those calendars, events without the property are not days off.
 const APPLE_DAY_TYPE: &str = "X-APPLE-SPECIAL-DAY";
-/// The heading by which `--column` refers to an event's `LOCATION`.
-pub(super) const LOCATION: &str = "location";
+/// The headings by which `--column` refers to an event's `LOCATION` and `CATEGORIES`.
+pub(super) const HEADINGS: [&str; 2] = ["location", "categories"];
 const TIMED_EVENT_LABEL: &str = "event with a time of day";
 const DAY_MS: u64 = 86_400_000;
 
@@ -99,6 +99,7 @@ pub(super) fn read(
 
     // Apple's calendars mark days off in their own way, which changes how each of their events is read.
     let is_apple_file = text.contains(APPLE_DAY_TYPE);
+    let categories_role = labels::role_of_categories(&events);
     let mut entries = Vec::new();
     for event in &events {
         let line = event.line;
@@ -108,9 +109,21 @@ pub(super) fn read(
             continue;
         }
 
-        let entry = event
+        let mut entry = event
             .entry(until, flags, is_apple_file)
             .map_err(|reason| format!("the event in line {line}: {reason}"))?;
+        let cells = [
+            (event.text("LOCATION"), Column::Unknown),
+            (event.own_categories().join(","), categories_role),
+        ];
+        for (heading, (text, role)) in HEADINGS.into_iter().zip(cells) {
+            match user_choice_for(&flags.columns, heading).unwrap_or(role) {
+                Column::Region => entry.add_regions(&text),
+                Column::Ignored => {}
+                // A comparison of all events may show that the text divides them into kinds.
+                _ => entry.unrecognised_texts.push((Field::Column(heading.to_owned()), text)),
+            }
+        }
         entries.push(entry);
     }
     Ok(entries)
@@ -283,7 +296,6 @@ impl Event {
     /// `is_apple_file` says whether the event is from one of Apple's calendars, which mark days off in their own way.
     fn entry(&self, until: Option<Date>, flags: &ImportFlags, is_apple_file: bool) -> Result<Entry, String> {
         let mut entry = self.undated_entry(is_apple_file);
-        add_location(&mut entry, self.text("LOCATION"), flags);
 
         let start_text = self.get("DTSTART").ok_or("it has no DTSTART")?;
         let start = date_of(start_text)?;
@@ -326,18 +338,6 @@ impl Event {
         let excluded = self.dates("EXDATE")?;
         starts.retain(|start| !excluded.contains(start));
         Ok(starts)
-    }
-}
-
-/// Adds an event's location to its entry, in the role that `--column location=ROLE` gives it.
-fn add_location(entry: &mut Entry, location: String, flags: &ImportFlags) {
-    match user_choice_for(&flags.columns, LOCATION) {
-        Some(Column::Region) => entry.add_regions(&location),
-        Some(Column::Ignored) => {}
-        // Keep the location, because a comparison of all events may show that it divides them into categories.
-        _ => entry
-            .unrecognised_texts
-            .push((Field::Column(LOCATION.to_owned()), location)),
     }
 }
 
@@ -398,20 +398,11 @@ impl YearlyRule {
         }
 
         // Without `BYMONTH`, a day such as `BYMONTHDAY=1` would repeat in every month.
-        if !is_yearly || rule.names_day_without_month(&uppercase) {
+        let names_day = rule.day.is_some() || rule.weekday.is_some();
+        if !is_yearly || (names_day && rule.month.is_none()) {
             return Err(unsupported());
         }
         Ok(rule)
-    }
-
-    /// Whether this rule, which was parsed from the uppercase `text`, has `BYMONTHDAY` or `BYDAY` but no `BYMONTH`.
-    /// `BYMONTHDAY` would then repeat in every month, and `BYDAY` would count the weekdays of the whole year.
-    fn names_day_without_month(&self, text: &str) -> bool {
-        if self.month.is_some() {
-            return false;
-        }
-        // Besides `BYMONTH`, the parser accepts only two parts that start with `BY`, and both name a day.
-        text.contains("BY")
     }
 
     /// Lists the dates of this rule: `start`, and then at most one in each year. The rule's own `UNTIL` or `COUNT` ends

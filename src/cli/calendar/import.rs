@@ -97,16 +97,19 @@ impl<'a> Import<'a> {
 
     /// Adds the days of all entries to the result. Fails if the file may mention further days only in its remarks.
     fn add_listed_dates(&mut self) -> Result<(), String> {
-        let declared_content = self.flags.declared_content;
-        days::add_entries(&mut self.result, &self.entries, declared_content)?;
+        days::add_entries(&mut self.result, &self.entries, self.flags.declared_content)?;
 
         // A remark such as "work on 9 October instead" is not parsed, so that workday could be missed. There is no such
-        // risk if the file has rows for its workdays, or if the user has confirmed with `--as` that no row is missing.
-        let has_workday_rows = self.result.has_any(Kind::Workday);
-        if has_workday_rows || declared_content.is_some() {
+        // risk if the file has rows for its workdays.
+        if self.result.has_any(Kind::Workday) {
             return Ok(());
         }
-        refuse_remarks_about_other_days(&self.entries)
+        for entry in &self.entries {
+            if let Some(remark) = &entry.remark {
+                self.flags.refuse_unread(&entry.file_position, remark)?;
+            }
+        }
+        Ok(())
     }
 
     /// Adds the dates that the file implies by omitting them, and drops those that follow the normal week. Fails or
@@ -151,21 +154,6 @@ impl<'a> Import<'a> {
             None => Ok(()),
         }
     }
-}
-
-/// Fails if a remark mentions further days, such as a make-up workday, which the import would miss.
-fn refuse_remarks_about_other_days(entries: &[Entry]) -> Result<(), String> {
-    for Entry {
-        file_position, remark, ..
-    } in entries
-    {
-        if let Some(remark) = remark {
-            return Err(format!(
-                "{file_position}: no dates are read from {remark:?}: add a row for each, or pass --as holidays if the rows are complete"
-            ));
-        }
-    }
-    Ok(())
 }
 
 /// Fails if no date was imported. The error quotes the first part of the file that was skipped, if any.
@@ -228,8 +216,7 @@ impl ParsedFile {
     fn read_icalendar(text: &str, flags: &ImportFlags, until: Option<Date>) -> Result<Self, String> {
         let mut settings_and_notes = Dates::default();
 
-        // Warn of a `--column` that has no effect. The location is the only property of an event that it can name.
-        let warning = warnings::unused_columns(flags, [icalendar::LOCATION]);
+        let warning = warnings::unused_columns(flags, icalendar::HEADINGS);
         settings_and_notes.warnings.extend(warning);
 
         let entries = icalendar::read(text, until, flags, &mut settings_and_notes.skipped)?;
@@ -247,9 +234,9 @@ impl ParsedFile {
 
         let is_json = text.trim_start().starts_with(['{', '[']);
         let rows = if is_json {
-            json::read(text, &mut settings_and_notes)?
+            json::read(text, flags, &mut settings_and_notes)?
         } else {
-            spreadsheet::read(text, flags, &mut settings_and_notes.skipped)?
+            spreadsheet::read(text, flags)?
         };
 
         // Warn of a `--column` that matches no heading.

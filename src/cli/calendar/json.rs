@@ -5,13 +5,14 @@ use serde_json::Value;
 
 use crate::calendar::columns::{Row, dates_in, is_meant_as_date};
 use crate::calendar::dates::Dates;
+use crate::calendar::entry::ImportFlags;
 use crate::calendar::words::{self, Column};
 
 /// Converts a JSON calendar file into a table. Each item of a list becomes one row, and so does each field such as
 /// `"2027-01-01": "New Year"`.
 ///
 /// Also stores the file's `weekend` and `valid_until` in `dates`, and notes there which fields were ignored.
-pub(super) fn read(text: &str, dates: &mut Dates) -> Result<Vec<Row>, String> {
+pub(super) fn read(text: &str, flags: &ImportFlags, dates: &mut Dates) -> Result<Vec<Row>, String> {
     let document: Value = serde_json::from_str(text).map_err(|error| error.to_string())?;
     let Value::Object(fields) = document else {
         // A file that is just a list is read like a field without a name.
@@ -31,7 +32,11 @@ pub(super) fn read(text: &str, dates: &mut Dates) -> Result<Vec<Row>, String> {
                 let field_rows = rows_in_field(&field_name, &value);
                 // Tell the user about an ignored field. A list without dates, such as an empty one, needs no note.
                 if field_rows.is_empty() && !value.is_array() {
-                    dates.skipped.push(format!("the field {field_name:?}"));
+                    let position = format!("the field {field_name:?}");
+                    if let Some(date) = value.as_str().filter(|text| text.len() <= 10 && is_meant_as_date(text)) {
+                        flags.refuse_unread(&position, date)?;
+                    }
+                    dates.skipped.push(position);
                 }
                 rows.extend(field_rows);
             }

@@ -6,11 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use jiff::civil::{self, Weekday};
+use jiff::civil::Weekday;
 
 use crate::calendar::entry::{Entry, Field, ImportFlags, user_choice_for};
 use crate::calendar::words::{self, DayType, NEUTRAL};
-use xcron_types::json::Date;
 use xcron_types::text::{counted, escaped};
 
 /// Maximum number of kinds listed in one error message.
@@ -113,19 +112,21 @@ struct FileConventions {
     /// Whether a row that says "not a holiday" is a workday. Otherwise it may be an observance.
     non_holidays_are_workdays: bool,
     suspected_type_fields: BTreeSet<Field>,
-    weekend_only_names: BTreeSet<Vec<String>>,
+    /// The [`plain_name`] of each row that covers a weekday.
+    weekday_names: BTreeSet<String>,
 }
 
 impl FileConventions {
     /// Observes how the file as a whole labels its days, so that rows that deviate can be found.
     fn of(entries: &[Entry], weekend: &[Weekday]) -> Self {
+        let on_weekdays = entries.iter().filter(|entry| !entry.falls_on(weekend));
         Self {
             has_explicit_holidays: entries.iter().any(is_explicit_holiday),
             has_non_bank_holidays: entries.iter().any(is_explicit_non_bank_holiday),
             has_different_labels: entries.iter().any(|entry| entry.kind_label != entries[0].kind_label),
             non_holidays_are_workdays: non_holidays_are_workdays(entries, weekend),
             suspected_type_fields: suspected_type_fields(entries),
-            weekend_only_names: weekend_only_names(entries, weekend),
+            weekday_names: on_weekdays.map(plain_name).collect(),
         }
     }
 
@@ -149,8 +150,9 @@ impl FileConventions {
     /// A row that does not state its type is normally a holiday. If the rest of the file casts doubt on that, returns
     /// the label under which the user is asked about the row.
     fn label_if_untyped_row_is_ambiguous(&self, entry: &Entry) -> Option<String> {
-        // A name that recurs only on weekends may mean "working Saturday".
-        if self.weekend_only_names.contains(&entry.names) {
+        // A name that occurs only on weekends may mean "working Saturday", in any language.
+        let name = plain_name(entry);
+        if !name.is_empty() && !entry.spans.is_empty() && !self.weekday_names.contains(&name) {
             return Some(entry.names.join(" "));
         }
 
@@ -219,7 +221,7 @@ fn hints_at_working_hours(text: &str, entry: &Entry, weekend: &[Weekday]) -> boo
     // On a weekend, a word such as "working" is a hint too, because it may mark a make-up workday. But beside a number
     // or 调休 ("swapped day off"), such a word probably refers to another date.
     let refers_to_another_date = text.contains(char::is_numeric) || text.contains("调休");
-    let may_be_make_up_day = starts_on_weekend(entry, weekend) && !refers_to_another_date;
+    let may_be_make_up_day = entry.falls_on(weekend) && !refers_to_another_date;
 
     text.len() <= TEXT_BYTES_MAX && words::is_doubtful(text, may_be_make_up_day)
 }
@@ -228,7 +230,7 @@ fn hints_at_working_hours(text: &str, entry: &Entry, weekend: &[Weekday]) -> boo
 /// on weekends, or if the file lists every day.
 fn non_holidays_are_workdays(entries: &[Entry], weekend: &[Weekday]) -> bool {
     let mut non_holidays = entries.iter().filter(|entry| says_not_a_holiday(entry));
-    non_holidays.all(|entry| starts_on_weekend(entry, weekend)) || lists_every_day(entries)
+    non_holidays.all(|entry| entry.falls_on(weekend)) || lists_every_day(entries)
 }
 
 fn is_explicit_holiday(entry: &Entry) -> bool {
@@ -237,15 +239,6 @@ fn is_explicit_holiday(entry: &Entry) -> bool {
 
 fn is_explicit_non_bank_holiday(entry: &Entry) -> bool {
     is_explicit_holiday(entry) && !is_bank_holiday(entry)
-}
-
-fn starts_on_weekend(entry: &Entry, weekend: &[Weekday]) -> bool {
-    start_dates(entry).all(|date| weekend.contains(&date.weekday()))
-}
-
-/// The first day of each date range that the entry covers.
-fn start_dates(entry: &Entry) -> impl Iterator<Item = civil::Date> {
-    entry.spans.iter().map(|&(Date(first_day), _last_day)| first_day)
 }
 
 fn is_bank_holiday(entry: &Entry) -> bool {
@@ -266,29 +259,10 @@ fn lists_every_day(entries: &[Entry]) -> bool {
         })
 }
 
-/// Finds the row names that occur only on weekends, and in several months of one year. Such a name may mean "working
-/// Saturday" in an unknown language, so its rows must not be assumed to be holidays.
-fn weekend_only_names(entries: &[Entry], weekend: &[Weekday]) -> BTreeSet<Vec<String>> {
-    let mut dates_by_name = BTreeMap::<&Vec<String>, Vec<civil::Date>>::new();
-    for entry in entries.iter().filter(|entry| !entry.names.is_empty()) {
-        let dates = dates_by_name.entry(&entry.names).or_default();
-        dates.extend(start_dates(entry));
-    }
-
-    dates_by_name.retain(|_, dates| {
-        let only_on_weekends = dates.iter().all(|date| weekend.contains(&date.weekday()));
-        // A real holiday may fall on a weekend in several years, but does not come back in another month of one year.
-        only_on_weekends && recurs_within_a_year(dates)
-    });
-    dates_by_name.into_keys().cloned().collect()
-}
-
-/// Whether two of the `dates` are in different months of the same year. Only neighbours in the list are compared, which
-/// is enough for the usual file that lists its dates year by year.
-fn recurs_within_a_year(dates: &[civil::Date]) -> bool {
-    dates
-        .windows(2)
-        .any(|pair| pair[0].year() == pair[1].year() && pair[0].month() != pair[1].month())
+/// The name of an entry, without a note such as "(observed)". Empty if it has none.
+fn plain_name(entry: &Entry) -> String {
+    let parts = entry.names.iter().flat_map(|name| words::parts(name)).map(str::trim);
+    parts.filter(|part| is_informative(part)).collect()
 }
 
 /// Applies flags such as `--kind 'Bank holiday=skip'`, each of which sets the day type of all entries with a given
@@ -379,7 +353,7 @@ fn kind_question(unclear: &BTreeMap<String, UnclearRows>) -> String {
     }
 
     format!(
-        "it is unclear whether these kinds of rows are days off:\n{}  Pass --kind KIND=holiday, KIND=workday or KIND=skip for each; the kind * stands for all the rest.\n  \
+        "it is unclear whether these kinds of rows are days off; one on the weekend may be worked:\n{}  Pass --kind KIND=holiday, KIND=workday or KIND=skip for each; the kind * stands for all the rest.\n  \
          If a whole column is not understood, pass --column HEADING=region or HEADING=ignore instead.",
         lines.concat()
     )

@@ -281,34 +281,19 @@ impl Selection {
         };
 
         for name in names {
+            let region_rows = rows_mentioning_region(name, entries);
+            // A region may have the name of a chosen country: `DE` is Germany and Delaware.
             let is_country = selection.countries.contains(&normalised(name));
-            if is_country {
-                // The country is already selected, but a region may have the same name: `DE` is Germany and Delaware.
-                selection.add_region_named_like_country(name, entries);
-            } else {
-                selection.add_region_and_its_country(name, entries)?;
+            if !region_rows.is_empty() {
+                selection.regions.push(ChosenRegion::new(name));
+            } else if !is_country {
+                return Err(region_question(&format!("the file has no region {name:?}"), entries));
+            }
+            if !is_country {
+                selection.add_country_of_region(name, region_rows)?;
             }
         }
         Ok(selection)
-    }
-
-    /// Adds the region that has the same `name` as a chosen country, if the file has one. For example, `DE` is both
-    /// Germany and Delaware.
-    fn add_region_named_like_country(&mut self, name: &str, entries: &[Entry]) {
-        if !rows_mentioning_region(name, entries).is_empty() {
-            self.regions.push(ChosenRegion::new(name));
-        }
-    }
-
-    /// Adds the region called `name`, and the country that it lies in. Fails if the file has no such region.
-    fn add_region_and_its_country(&mut self, name: &str, entries: &[Entry]) -> Result<(), String> {
-        let region_rows = rows_mentioning_region(name, entries);
-        if region_rows.is_empty() {
-            return Err(region_question(&format!("the file has no region {name:?}"), entries));
-        }
-
-        self.regions.push(ChosenRegion::new(name));
-        self.add_country_of_region(name, region_rows)
     }
 
     /// Adds the country that the rows of the region `name` belong to. Fails if several countries have such a region,

@@ -9,8 +9,8 @@ use crate::calendar::words::{self, Column};
 /// Reads the data rows of a CSV file. The last line before the data gives the headings. Earlier lines are titles, and
 /// are ignored, as are blank lines and `#` comments.
 ///
-/// A title or a line of headings that has digits is noted in `skipped`.
-pub(super) fn read(text: &str, flags: &ImportFlags, skipped: &mut Vec<String>) -> Result<Vec<Row>, String> {
+/// Fails if such a line looks like the first row, but with a date that cannot be read.
+pub(super) fn read(text: &str, flags: &ImportFlags) -> Result<Vec<Row>, String> {
     let mut reader = csv::ReaderBuilder::new()
         .delimiter(guess_delimiter(text))
         .has_headers(false)
@@ -20,6 +20,7 @@ pub(super) fn read(text: &str, flags: &ImportFlags, skipped: &mut Vec<String>) -
 
     let mut rows = Vec::new();
     let mut headings = StringRecord::new();
+    let mut titles = Vec::new();
     for record in reader.records() {
         let record = record.map_err(|error| error.to_string())?;
         if record.iter().all(str::is_empty) || record[0].starts_with('#') {
@@ -29,6 +30,11 @@ pub(super) fn read(text: &str, flags: &ImportFlags, skipped: &mut Vec<String>) -
         let line = line_number(text, &record);
         let data_has_begun = !rows.is_empty();
         if data_has_begun || is_data_row(&record, &headings, flags) {
+            for (line, title) in titles.drain(..) {
+                if let Some(cell) = unread_date(&title, &record, flags) {
+                    flags.refuse_unread(&format!("line {line}"), cell)?;
+                }
+            }
             rows.push(Row {
                 file_position: format!("line {line}"),
                 cells: with_headings(&record, &headings),
@@ -36,17 +42,25 @@ pub(super) fn read(text: &str, flags: &ImportFlags, skipped: &mut Vec<String>) -
             continue;
         }
 
-        // Report a skipped line that has digits: it may be a data row with an unsupported date format.
-        if record.iter().any(|cell| cell.contains(char::is_numeric)) {
-            skipped.push(format!(
-                "line {line}: it has no date, such as 2027-01-05 (see --date-format)"
-            ));
-        }
-
         // Take this line for the headings, until another line before the data replaces it.
+        titles.push((line, record.clone()));
         headings = record;
     }
     Ok(rows)
+}
+
+/// The cell of `title` above the date of `first_row`, if it has a number other than a year, as "1. Januar" does.
+fn unread_date<'t>(title: &'t StringRecord, first_row: &StringRecord, flags: &ImportFlags) -> Option<&'t str> {
+    let column = first_row.iter().position(|cell| is_date(cell, flags))?;
+    let cell = title.get(column)?;
+
+    let is_day = |word: &str| !matches!(word.chars().take_while(char::is_ascii_digit).count(), 0 | 4);
+    let width = |record: &StringRecord| record.iter().filter(|cell| !cell.is_empty()).count();
+    (width(title) >= width(first_row) && cell.split_whitespace().any(is_day)).then_some(cell)
+}
+
+fn is_date(cell: &str, flags: &ImportFlags) -> bool {
+    read_date(cell, flags.date_format.as_deref()).is_some() || is_meant_as_date(cell)
 }
 
 /// The delimiter that occurs in the most lines. A comma wins a tie.
@@ -72,10 +86,7 @@ fn is_data_row(record: &StringRecord, previous: &StringRecord, flags: &ImportFla
         return true;
     }
 
-    let format = flags.date_format.as_deref();
-    record
-        .iter()
-        .any(|cell| read_date(cell, format).is_some() || is_meant_as_date(cell))
+    record.iter().any(|cell| is_date(cell, flags))
 }
 
 fn is_heading(cell: &str) -> bool {

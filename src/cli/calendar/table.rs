@@ -25,7 +25,7 @@ pub(super) fn read(rows: &[Row], flags: &ImportFlags) -> Result<Vec<Entry>, Stri
 
     // End dates are inclusive by default. Unless a flag or a heading settles that, check that the rows agree with it.
     let end_mode = flags.end.unwrap_or(End::Inclusive);
-    let is_end_mode_stated = flags.end.is_some() || has_last_day_heading(&roles);
+    let is_end_mode_stated = flags.end.is_some() || roles.keys().any(|heading| words::is_in("lastday", heading));
     if !is_end_mode_stated {
         check_ends_are_inclusive(&parsed_rows)?;
     }
@@ -76,7 +76,9 @@ fn parse_rows(
         }
         // A "regional holiday" that names only its country would become a holiday in all of that country. Clear the
         // country, so that the user is asked about the row instead.
-        row.clear_country_if_regions_are_missing();
+        if row.type_from_description == Some(DayType::RegionalHoliday) && row.entry.regions.is_empty() {
+            row.entry.country = None;
+        }
         parsed_rows.push(row);
     }
     Ok(parsed_rows)
@@ -136,11 +138,6 @@ fn days_from(start: Date, end: Date) -> i32 {
     (end.0 - start.0).get_days()
 }
 
-/// Whether a column has the heading "Last day", which says that its end dates are inclusive.
-fn has_last_day_heading(roles: &BTreeMap<&str, Column>) -> bool {
-    roles.keys().any(|heading| words::is_in("lastday", heading))
-}
-
 fn is_country(heading: &str) -> bool {
     words::normalised(heading).starts_with("country")
 }
@@ -172,16 +169,6 @@ impl<'a> Cell<'a> {
 
     fn has_digit(&self) -> bool {
         self.text.contains(char::is_numeric)
-    }
-
-    /// Reads a duration such as "3" or "3 days".
-    fn parse_day_count(&self) -> Option<u16> {
-        columns::length(self.text)
-    }
-
-    /// Reads a known term for a type of day, such as "Public holiday", or a list of such terms.
-    fn parse_day_type(&self) -> Option<DayType> {
-        words::day_type_of_comma_list(self.text)
     }
 
     /// Whether the cell is a yes or no that only confirms what is assumed anyway, as "Nationwide: yes" and "Half day:
@@ -242,7 +229,9 @@ impl ParsedRow {
     fn add_cell(&mut self, cell: &Cell<'_>, date_format: Option<&str>) -> Result<(), String> {
         // A text such as "7 days in all" hints at days that the row does not list. Save it, so that the import can ask
         // the user about them.
-        self.note_mention_of_further_days(cell);
+        if words::mentions_duration_or_make_up_day(cell.text) && cell.column != Column::DayCount {
+            self.entry.remark = Some(cell.text.to_owned());
+        }
         // A cell such as "Nationwide: yes" or "Half day: no" says only what is assumed anyway.
         if cell.confirms_default() {
             return Ok(());
@@ -260,14 +249,6 @@ impl ParsedRow {
         }
         self.add_dates(cell.column, &dates);
         Ok(())
-    }
-
-    /// Saves a text such as "7 days in all" as the row's remark, so that the import can warn of the days that it
-    /// misses. In a column of durations, such a text is understood, and needs no warning.
-    fn note_mention_of_further_days(&mut self, cell: &Cell<'_>) {
-        if words::mentions_duration_or_make_up_day(cell.text) && cell.column != Column::DayCount {
-            self.entry.remark = Some(cell.text.to_owned());
-        }
     }
 
     /// Sets the row's end date from the `dates` that were parsed from `cell`. Fails unless there is exactly one.
@@ -335,7 +316,7 @@ impl ParsedRow {
             return;
         }
 
-        match cell.parse_day_count() {
+        match columns::length(cell.text) {
             Some(day_count) => self.day_count = Some(day_count),
             // The user has to decide a row whose duration cannot be read.
             None => self.entry.mark_unclear(&cell.label()),
@@ -422,7 +403,7 @@ impl ParsedRow {
         let is_name = matches!(cell.column, Column::Name | Column::MarksDaysAs(_));
         if is_name {
             self.entry.names.push(cell.text.to_owned());
-        } else if let Some(day_type) = cell.parse_day_type() {
+        } else if let Some(day_type) = words::day_type_of_comma_list(cell.text) {
             self.add_described_type(cell, day_type);
         } else if cell.column == Column::Kind {
             // A heading such as "Type" shows that this unknown term matters, so the user has to decide the row.
@@ -518,15 +499,6 @@ impl ParsedRow {
             return Err(format!("it has more than {DATES_PER_ROW_MAX} dates"));
         }
         Ok(start)
-    }
-
-    /// Handles a row that says "regional holiday", and names a country but no region. With that country, the row would
-    /// be imported as a holiday in all of it. Without one, the import asks the user about the row.
-    fn clear_country_if_regions_are_missing(&mut self) {
-        let is_regional = self.type_from_description == Some(DayType::RegionalHoliday);
-        if is_regional && self.entry.regions.is_empty() {
-            self.entry.country = None;
-        }
     }
 
     /// Chooses the day type for one of the row's dates. `heading_type` is what the heading above that date says. Fails

@@ -452,3 +452,21 @@ fn a_gap_in_a_list_of_all_weekends_is_asked_about() {
 fn a_misspelt_kind_is_refused() {
     assert!(with_flag("2027-01-01,Eve", "--kind evee=skip").is_err());
 }
+
+#[test]
+fn a_name_that_occurs_only_on_the_weekend_is_asked_about() {
+    let file = "2027-05-14,Выходной\n2027-05-15,Рабочая суббота";
+    asks(file, "--kind Рабочая суббота=workday", "05-14 +05-15");
+    assert_eq!(days("2027-12-25,Noël\n2028-12-25,Noël"), "2027-12-25 2028-12-25");
+}
+
+#[test]
+fn a_date_that_would_be_skipped_is_asked_about() {
+    asks("1. Januar;Neujahr\n2027-03-26;Karfreitag", "--as holidays", "03-26");
+    asks(
+        r#"{"holidays": ["2027-03-26"], "extra": "2027-05-03"}"#,
+        "--as holidays",
+        "03-26",
+    );
+    assert_eq!(days("Holidays 2027\n2027-03-26"), "2027-03-26");
+}

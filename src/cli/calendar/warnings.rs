@@ -174,35 +174,14 @@ fn uncovered_new_year(first: Date, last: Date) -> Option<String> {
 /// Warns about holidays that have no effect because they fall on the weekend. Those within a holiday of several days
 /// are expected, and get no warning.
 fn holidays_on_weekends(dates: &Dates, weekend: &[Weekday]) -> Option<String> {
-    let (mut on_weekends, on_weekdays): (Vec<Date>, Vec<Date>) = dates
+    let on_weekends = dates
         .of_kind(Kind::Holiday)
-        .partition(|date| weekend.contains(&date.0.weekday()));
-    on_weekends.retain(|date| !is_in_longer_holiday(dates, *date, weekend));
+        .filter(|date| weekend.contains(&date.0.weekday()) && !is_in_longer_holiday(dates, *date, weekend));
 
-    // A "holiday" on the weekend may really be a workday that was misread. Put the likeliest of those first, because
-    // only the start of a long list is shown.
-    sort_likely_workdays_first(&mut on_weekends, &on_weekdays, dates);
-
-    // This gives no warning if the list is empty.
     with_list(
-        "these holidays fall on the weekend, so they have no effect; check for a missing substitute day, \
-         or pass --kind NAME=workday if one is worked",
-        on_weekends.into_iter().map(|date| describe(dates, date)),
+        "these holidays fall on the weekend, so they have no effect; check for a missing substitute day",
+        on_weekends.map(|date| describe(dates, date)),
     )
-}
-
-/// Reorders holidays that fall on the weekend, given in date order, so that those that may really be workdays come
-/// first. One that shares its name with a holiday on a weekday is probably a real holiday, and goes last.
-fn sort_likely_workdays_first(on_weekends: &mut [Date], on_weekdays: &[Date], dates: &Dates) {
-    let name_of = |date: &Date| {
-        let (_, name) = &dates.days[date];
-        name
-    };
-    let weekday_names: BTreeSet<&String> = on_weekdays.iter().map(name_of).collect();
-
-    // The sort is stable, so reversing first puts the latest dates first within each of the two groups.
-    on_weekends.reverse();
-    on_weekends.sort_by_key(|date| weekday_names.contains(name_of(date)));
 }
 
 /// Whether a holiday of the same name falls on a weekday next to the weekend of `date`.

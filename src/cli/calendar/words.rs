@@ -67,7 +67,7 @@ const COLUMNS: [(Column, &str); 14] = [
     (
         Column::Region,
         "region regions state states province provinces jurisdiction division subdivisions counties applicableto zone exchange market \
-     country countrycode bundesland bundesländer giltin 地区 交易所",
+     exchanges markets country countrycode bundesland bundesländer giltin 地区 交易所 市场",
     ),
     (
         Column::Remark,
@@ -181,21 +181,11 @@ pub(super) fn day_type_in_name(name: &str, is_weekend: bool) -> Option<DayType> 
     }
 
     // A holiday's name may announce a workday on another date, as in "National Day (work on 11 October)". That does not
-    // make the holiday itself a workday.
-    if first == DayType::Workday && is_workday_on_another_date(name, is_weekend) {
+    // make the holiday itself a workday. Nobody marks a weekday as a workday, and Chinese dates have 月 ("month").
+    if first == DayType::Workday && (!is_weekend || name.contains('月')) {
         return None;
     }
     Some(first)
-}
-
-/// Whether the workday that a row's `name` mentions is probably not the row's own date. `is_weekend` says whether the
-/// row's date falls on the weekend.
-fn is_workday_on_another_date(name: &str, is_weekend: bool) -> bool {
-    // Nobody marks a weekday as a workday, because it is one anyway.
-    let is_weekday = !is_weekend;
-    // Chinese dates are written with 月 ("month"), as in 10月11日 for 11 October.
-    let mentions_date = name.contains('月');
-    is_weekday || mentions_date
 }
 
 /// The type of day that one part of a name states, either as a known word or as a Chinese phrase for a make-up workday.

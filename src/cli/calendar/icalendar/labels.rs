@@ -2,7 +2,7 @@
 
 use crate::calendar::entry::Entry;
 use crate::calendar::icalendar::{APPLE_DAY_TYPE, Event};
-use crate::calendar::words::{self, DayType};
+use crate::calendar::words::{self, Column, DayType};
 
 impl Event {
     /// Builds an entry with the event's name, type of day and regions, but no dates.
@@ -32,11 +32,18 @@ impl Event {
             mark_unclear_if_day_off_is_limited(&mut entry, &description);
         }
 
-        // Save these texts to compare them across events. One that many events share, such as "Type B", may be a
-        // category of days that the import does not recognise.
+        // A text that many events share, such as "Type B", may be a kind of day that the import does not recognise.
         entry.save_text_for_category_search("description", labels.headline.to_owned());
-        entry.save_text_for_category_search("categories", categories);
         entry
+    }
+
+    /// The event's categories that name no type of day, such as its markets. They may stand in several lines.
+    pub(super) fn own_categories(&self) -> Vec<&str> {
+        let lists = self.properties.get("CATEGORIES").into_iter().flatten();
+        let names = lists.flat_map(|list| list.split([',', '\\'])).map(str::trim);
+        names
+            .filter(|name| !name.is_empty() && words::day_type(name).is_none() && !words::is_in("holidays", name))
+            .collect()
     }
 
     /// The event's type of day according to Apple's own property. `None` if the file is from another publisher.
@@ -98,6 +105,21 @@ impl Event {
 
         let year = self.get("DTSTART")?.get(.."YYYY".len())?;
         year_and_regions.strip_prefix(year)?.strip_prefix('-')
+    }
+}
+
+/// What the events' categories are, unless `--column` says so. Codes such as `UK` or `NYSE` are markets or regions.
+pub(super) fn role_of_categories(events: &[Event]) -> Column {
+    let lists: Vec<_> = events.iter().map(Event::own_categories).collect();
+    let is_code =
+        |name: &&str| name.len() <= "NASDAQ".len() && name.bytes().all(|b| b.is_ascii_uppercase() || b == b'-');
+
+    if lists.windows(2).all(|pair| pair[0] == pair[1]) {
+        Column::Ignored
+    } else if lists.iter().flatten().all(is_code) {
+        Column::Region
+    } else {
+        Column::Unknown
     }
 }
 

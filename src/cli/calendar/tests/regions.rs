@@ -119,3 +119,17 @@ fn a_file_without_regions_says_so() {
 
     assert!(error.contains("omit --region"), "{error}");
 }
+
+#[test]
+fn the_markets_in_the_categories_of_events_are_asked_about() {
+    let file = events(&[
+        "DTSTART:20270101|SUMMARY:New Year - Closed|CATEGORIES:Holiday,UK|CATEGORIES:US",
+        "DTSTART:20270118|SUMMARY:King Day - Closed|CATEGORIES:Holiday,US",
+        "DTSTART:20270215|SUMMARY:Presidents Day - Closed|CATEGORIES:Holiday,US",
+        "DTSTART:20270329|SUMMARY:Easter Monday - Closed|CATEGORIES:Holiday,UK",
+    ]);
+    asks(&file, "--region UK", "01-01 03-29");
+
+    let named = file.replace("UK", "London").replace("US", "New York");
+    asks(&named, "--column categories=region --region London", "01-01 03-29");
+}

@@ -22,9 +22,9 @@ fn warns(file: &str, flags: &str, wanted: &str) {
 #[test]
 fn a_holiday_on_the_weekend() {
     warns(
-        "2027-05-14,Выходной\n2027-05-15,Рабочая суббота",
+        "2027-12-24,Christmas (observed)\n2027-12-25,Christmas",
         "",
-        "2027-05-15 (Sat) Рабочая суббота",
+        "2027-12-25 (Sat) Christmas",
     );
 }
 
