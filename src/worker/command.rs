@@ -100,7 +100,7 @@ fn build_launch(
     let pid_file = lock_path.with_extension("pid");
 
     Launch {
-        argv: job.argv.clone(),
+        argv: job.strict_argv.as_ref().unwrap_or(&job.argv).clone(),
         environment: job.environment.clone().into_iter().chain(request_variables).collect(),
         input,
         kill_after: job.kill_after,

@@ -15,13 +15,17 @@ use serde::Deserialize;
 use toml::Spanned;
 use url::Url;
 
+use crate::config::syntax_errors::{quotable_key, syntax_hint};
 use crate::parameters::{PARAMETERS_MAX, Pattern};
+use crate::strict;
 use xcron_client::{Client, Reporter};
 use xcron_types::id::TaskId;
 use xcron_types::json;
 use xcron_types::limits::{WORKER_CONFIG_BYTES_MAX, WORKER_RUNS_MAX};
 use xcron_types::signature::SigningSecret;
 use xcron_types::text_file::{self, Comments};
+
+mod syntax_errors;
 
 pub const DEFAULT_LISTEN: SocketAddr = SocketAddr::V4(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 8700));
 pub const DEFAULT_CONCURRENCY: usize = 16;
@@ -71,6 +75,8 @@ pub struct WorkerConfig {
 pub(crate) struct Job {
     /// The program and its arguments.
     pub(crate) argv: Vec<String>,
+    /// What runs in place of `argv` if the job has `strict`.
+    pub(crate) strict_argv: Option<Vec<String>>,
     pub(crate) directory: PathBuf,
     /// The command's complete environment, apart from the per-run variables that come from the request.
     pub(crate) environment: BTreeMap<String, String>,
@@ -119,6 +125,8 @@ struct Document {
 struct JobTable {
     command: Option<Spanned<Vec<String>>>,
     shell: Option<Spanned<String>>,
+    #[serde(default)]
+    strict: bool,
     directory: Option<PathBuf>,
     #[serde(default)]
     environment: Variables,
@@ -518,11 +526,20 @@ impl Parser<'_> {
             return Err(self.error(timeout.span(), &format!("{field}.timeout"), "must be longer than 0s"));
         }
 
+        let harmless_exit_codes = self.harmless_exit_codes(&field, &table.harmless_exit_codes)?;
+        let strict_argv = if table.strict {
+            let cannot = |reason| self.error(name.span(), &field, format!("cannot be `strict`: {reason}"));
+            Some(strict::argv(&argv, &harmless_exit_codes).map_err(cannot)?)
+        } else {
+            None
+        };
+
         Ok(Job {
             argv,
+            strict_argv,
             parameters: self.parameters(&field, &table.parameters, &environment)?,
             runs_on_test_calls: table.test_calls,
-            harmless_exit_codes: self.harmless_exit_codes(&field, &table.harmless_exit_codes)?,
+            harmless_exit_codes,
             copies_output_to_worker_log,
             log_file: table.log_file.as_deref().map(|path| self.resolve_path(path)),
             // The empty path resolves to the directory of the configuration file.
@@ -533,33 +550,6 @@ impl Parser<'_> {
             timeout: table.timeout.as_ref().map(|timeout| (*timeout.get_ref()).into()),
             kill_after: table.kill_after.map_or(DEFAULT_KILL_AFTER, Into::into),
         })
-    }
-}
-
-/// Returns a hint to append to the syntax error for a line of TOML that assigns `key`. The hint is empty unless the
-/// line has a common mistake.
-fn syntax_hint(line: &str, key: Option<&str>) -> &'static str {
-    if line.contains('\u{a0}') {
-        "; the line has a no-break space (U+00A0)"
-    } else if line.starts_with("```") {
-        "; remove the Markdown fence"
-    } else if key == Some("command") {
-        r#"; write command = ["program", "argument"], or shell = "a line for the shell""#
-    } else {
-        ""
-    }
-}
-
-/// Returns the key that a line of TOML assigns, unless the key is malformed or may be a secret.
-fn quotable_key(line: &str) -> Option<&str> {
-    let (key, _) = line.split_once('=')?;
-    let key = key.trim();
-
-    let is_plain = key.chars().all(|c| c.is_alphanumeric() || "._-".contains(c));
-    if is_plain && !key.contains(SECRET_PREFIX) {
-        Some(key)
-    } else {
-        None
     }
 }
 

@@ -29,7 +29,9 @@ mod request;
 mod run_store;
 mod runs;
 mod secrets;
+mod strict;
 mod timing;
+pub mod words;
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -51,6 +53,7 @@ use xcron_runtime::clock::Clock;
 use xcron_types::limits::WORKER_CONNECTIONS_MAX;
 
 pub use config::{ConfigError, DEFAULT_CONCURRENCY, DEFAULT_LISTEN, TlsFactory, WorkerConfig};
+pub use strict::Strictness;
 
 /// Delay after a failed `accept`, for example because the process has too many open files.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(20);

@@ -8,14 +8,13 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use crate::import::found::{Command, Job, LineIdentity, ParsedJobs, Setting};
+use xcron_worker::Strictness;
 
 mod columns;
-pub(super) mod exit_code;
 mod log_file;
 pub(super) mod name;
-mod script;
+pub(super) mod strict;
 pub(super) mod variables;
-pub(super) mod words;
 
 pub(super) use columns::Columns;
 use columns::Line;
@@ -29,6 +28,8 @@ const LOGGED: &str =
     "errors go to a file; for a new job, xcron shows what each run adds to it (`log_file` in the worker's file)";
 const REDIRECTED: &str =
     "errors are redirected, so xcron cannot show why a run failed; to see that, remove the redirection";
+const SEVERAL_COMMANDS: &str =
+    "its last exit code is not that of its work, so your endpoint must check each command; with --worker, xcron does";
 /// What cron sets unless the crontab does.
 const CRON_VARIABLES: [(&str, &str); 2] = [("PATH", "/usr/bin:/bin"), ("SHELL", CRON_SHELL)];
 const CRON_SHELL: &str = "/bin/sh";
@@ -93,6 +94,7 @@ fn read_lines(text: &str, columns: Columns, setting: &Setting<'_>, is_for_worker
         if let Some((name, value)) = variable(line) {
             match name {
                 "CRON_TZ" => own_zone = Some(value),
+                "MAILTO" if !value.is_empty() => found.mail_position = Some(place.clone()),
                 "MAILTO" | "MAILFROM" => {}
                 _ => drop(variables.insert(name, value)),
             }
@@ -113,12 +115,13 @@ fn read_lines(text: &str, columns: Columns, setting: &Setting<'_>, is_for_worker
                 found.note(&place, BACKSLASHES);
             }
 
-            let job = if is_for_worker {
-                worker_job(&mut found, &place, &line, &variables, own_zone, setting)?
-            } else {
-                job(&place, &line, &variables, own_zone, setting)?
-            };
-            note_exit_code(&mut found, &place, &line, variables.get("SHELL").unwrap_or(&CRON_SHELL));
+            if is_for_worker {
+                return worker_job(&mut found, &place, &line, &variables, own_zone, setting);
+            }
+            let job = job(&place, &line, &variables, own_zone, setting)?;
+            if Strictness::of(&job.command, variables.get("SHELL").unwrap_or(&CRON_SHELL)) != Strictness::Needless {
+                found.note(&place, SEVERAL_COMMANDS);
+            }
             Ok(job)
         });
         match job {
@@ -132,39 +135,10 @@ fn read_lines(text: &str, columns: Columns, setting: &Setting<'_>, is_for_worker
     found
 }
 
-/// If the exit code of a line is not that of its work, notes why, and gives the corrected line.
-fn note_exit_code(found: &mut ParsedJobs, place: &str, line: &Line<'_>, shell: &str) {
-    let (command, input) = command_and_input(line.command, true);
-    let Some(finding) = exit_code::examine(&command, shell) else {
-        return;
-    };
-    let description = finding.description;
-    let Some(correction) = finding.correction else {
-        found.note(
-            place,
-            format!("{description}; move it into a script that exits with the code of its work"),
-        );
-        return;
-    };
-
-    let mut text = correction.replace('%', r"\%");
-    if let Some(input) = input {
-        text = format!("{text}%{}", input.replace('%', r"\%").replace('\n', "%"));
-    }
-    let columns: Vec<&str> = [Some(&*line.schedule), line.user, Some(&*text)]
-        .into_iter()
-        .flatten()
-        .collect();
-    found.note(place, format!("{description}; corrected line: {}", columns.join(" ")));
-    found.has_corrected_lines = true;
-}
-
 /// Names a variable that cron has acted on, or that people think it has.
 fn report_variable(found: &mut ParsedJobs, place: &str, name: &str, timezone: &str) {
     let why = match name {
-        "MAILTO" | "MAILFROM" => {
-            "xcron does not send mail with each output; 'xcron alert' notifies you of runs whose exit code is not 0"
-        }
+        "MAILTO" | "MAILFROM" => "xcron does not send mail with each output; its alerts report the runs that fail",
         "RANDOM_DELAY" => "for a delay, use 'xcron task update --jitter'",
         "CRON_TZ" => return found.note(place, CRON_TZ),
         "TZ" => {
@@ -270,9 +244,10 @@ fn worker_job(
     }
     let environment = CRON_VARIABLES.into_iter().chain(variables.clone());
     let home = variables.get("HOME").copied().unwrap_or("~");
-    let mut command = Command {
+    let command = Command {
         log_file: log_file::find_error_log(&shell, home),
         shell,
+        strict: None,
         stdin,
         directory: home.to_owned(),
         environment: environment
@@ -286,10 +261,6 @@ fn worker_job(
         after_zone: format!("\",{},{}]", json!(setting.to), json!(command)),
         has_cron_tz: own_zone.is_some(),
     };
-    // This is no part of the identity, because the ids of stored tasks were derived without it.
-    if command.log_file.is_none() {
-        command.log_file = log_file::find_error_log(exit_code::without_wrapping(&command.shell), home);
-    }
     let name = name::of(&command.shell);
     let id = format!("{}-{}", name::id_prefix(&name), identity.digest(timezone));
 
@@ -485,21 +456,6 @@ mod tests {
                 ("line 4".to_owned(), REDIRECTED.to_owned())
             ]
         );
-    }
-
-    #[test]
-    fn a_corrected_line_keeps_its_columns_percent_signs_and_input() {
-        let found = read_for_worker("0 1 * * * root dump +\\%F | gzip%one%two", USERS, &SETTING);
-        let (place, note) = found.notes.last().expect("a note");
-        let corrected = r"corrected line: 0 1 * * * root bash -o pipefail -c 'dump +\%F | gzip'%one%two";
-        assert!(place == "line 1" && note.ends_with(corrected), "{note}");
-    }
-
-    #[test]
-    fn a_corrected_line_keeps_its_log_file() {
-        let line = "@daily bash -o pipefail -c 'dump || rc=$?; a | b >> /var/log/b 2>&1 && exit ${rc:-0}'";
-        let found = read_for_worker(line, PLAIN, &SETTING);
-        assert_eq!(found.commands[&found.jobs[0].id].log_file, Some("/var/log/b".into()));
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! Shows each job's next due times, as the other scheduler has them and as the cluster would have them, and creates the tasks when
 //! the user agrees. `crontab.rs` and `dkron.rs` read.
 
+use std::collections::BTreeMap;
 use std::io::{self, BufRead, Write};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -12,16 +13,18 @@ use futures_util::TryStreamExt;
 use serde_json::{Value, json};
 
 use crate::complain;
-use crate::exit::{Exit, explain, usage};
+use crate::exit::{CliError, Exit, explain, usage};
 use crate::import::crontab::Columns;
+use crate::import::crontab::strict::Answers;
 use crate::import::found::{Job, ParsedJobs, SHOWN_DUES, Setting};
 use crate::import::policies::{Policies, read_misfire, read_overdue_after, read_overlap};
 use crate::import::reimport::{ImportedTask, Reimport, Updates, reconcile};
-use crate::import::worker::{self, WorkerFile};
+use crate::import::worker::{self, StoredJob, WorkerFile};
 use crate::import::{crontab, dkron, plan, zone};
 use crate::online::{Api, is_only_printed};
 use crate::output::Format;
 use xcron_runtime::clock::Clock;
+use xcron_types::alerts::{AlertDefinition, AlertMatch};
 use xcron_types::json::Duration;
 use xcron_types::limits::LABEL_CHARS_MAX;
 use xcron_types::tasks::{Filter, KindFilter};
@@ -70,6 +73,8 @@ pub(super) struct Foreign {
     /// For a crontab's new tasks: report a run that is unfinished this long after its due time [default: 1h, or 15m if due several times an hour]
     #[arg(long, value_name = "DURATION", value_parser = read_overdue_after, requires = "from")]
     overdue_after: Option<Duration>,
+    #[command(flatten)]
+    answers: Answers,
     /// With --from: create the new tasks paused, so that you can stop the other scheduler first
     #[arg(long, requires = "from")]
     paused: bool,
@@ -148,7 +153,6 @@ impl Foreign {
         }
         if is_dry_run {
             let exit = create(api, &found, &updates, true, format).await?;
-            advise_on_corrections(&found);
             return Ok(fail_if_jobs_are_left(&found, exit));
         }
 
@@ -161,7 +165,6 @@ impl Foreign {
             return Ok(exit);
         }
 
-        advise_on_corrections(&found);
         if let Some(worker_file) = &worker_file {
             format.text(&worker_file.next_steps())?;
         }
@@ -231,7 +234,8 @@ impl Foreign {
         let Some(to) = setting.to else {
             return Ok(Updates::new());
         };
-        let existing = match self.existing(api, to).await {
+        let worker_jobs = self.worker.as_deref().map(worker::stored_jobs).unwrap_or_default();
+        let existing = match imported_tasks(api, to, &worker_jobs).await {
             Ok(existing) => existing,
             // `--curl` also works without access to the cluster.
             Err(error) if api.prints_curl_commands() => {
@@ -249,6 +253,13 @@ impl Foreign {
         };
         let mut updates = reconcile(found, existing, &import, to)?;
         compare_variables(api, &mut updates).await?;
+        self.answers.apply(found, &worker_jobs)?;
+        if let Some(place) = &found.mail_position
+            && found.jobs.len() > updates.len()
+            && !api.prints_curl_commands()
+        {
+            require_alerts(api, place).await?;
+        }
 
         let policies = Policies {
             overlap: self.overlap,
@@ -284,25 +295,6 @@ impl Foreign {
             .collect()
     }
 
-    /// The tasks that imports of crontabs have made for this URL.
-    async fn existing(&self, api: &Api, to: &str) -> anyhow::Result<Vec<ImportedTask>> {
-        let shells = self.worker.as_deref().map(worker::shells).unwrap_or_default();
-        let origin = url::Url::parse(to).ok().map(|url| url.origin().ascii_serialization());
-        let filter = Filter {
-            kind: Some(KindFilter::Periodic),
-            target: origin.filter(|origin| origin.starts_with("http") && !origin.contains("{id}")),
-            ..Filter::default()
-        };
-        let tasks = api.auxiliary_client().tasks().list().query(&filter).items();
-        let tasks = tasks.try_filter_map(|task| {
-            std::future::ready(Ok(ImportedTask::recognise(task.id, task.definition, to, &shells)))
-        });
-        tasks
-            .try_collect()
-            .await
-            .context("cannot list the tasks of a previous import")
-    }
-
     fn callback_url(&self, api: &Api) -> anyhow::Result<Option<String>> {
         if self.worker.is_none() {
             return Ok(self.to.clone());
@@ -310,6 +302,50 @@ impl Foreign {
         api.refuse_curl()?;
         worker::url(self.to.as_deref(), api).map(Some)
     }
+}
+
+/// The tasks that imports of crontabs have made for this URL.
+async fn imported_tasks(
+    api: &Api,
+    to: &str,
+    worker_jobs: &BTreeMap<String, StoredJob>,
+) -> anyhow::Result<Vec<ImportedTask>> {
+    let origin = url::Url::parse(to).ok().map(|url| url.origin().ascii_serialization());
+    let filter = Filter {
+        kind: Some(KindFilter::Periodic),
+        target: origin.filter(|origin| origin.starts_with("http") && !origin.contains("{id}")),
+        ..Filter::default()
+    };
+    let tasks = api.auxiliary_client().tasks().list().query(&filter).items();
+    let tasks = tasks.try_filter_map(|task| {
+        std::future::ready(Ok(ImportedTask::recognise(task.id, task.definition, to, worker_jobs)))
+    });
+    tasks
+        .try_collect()
+        .await
+        .context("cannot list the tasks of a previous import")
+}
+
+/// Fails if no alert rule would take the place of the `MAILTO` at `place`.
+async fn require_alerts(api: &Api, place: &str) -> anyhow::Result<()> {
+    let request = api.auxiliary_client().list_alerts();
+    let rules = request.await.with_context(|| {
+        format!("{place}: cannot tell whether an alert rule replaces MAILTO; if one does, remove that line")
+    })?;
+
+    let reports_all_failures = |rule: &AlertDefinition| {
+        rule.matches == AlertMatch::default() && rule.when.as_ref().is_none_or(|when| when.failed.is_some())
+    };
+    if rules.alerts.iter().any(|rule| reports_all_failures(&rule.definition)) {
+        return Ok(());
+    }
+
+    let message = format!(
+        "{place}: cron mails failures to MAILTO, but no alert rule of this namespace reports them all; nothing was changed"
+    );
+    let advice = "create a channel, such as 'xcron channel set mail --kind email' (see its --help), or a rule with \
+                  'xcron alert set'; if someone hears of failures in another way, remove that line";
+    Err(CliError::new(Exit::Usage, message).next(advice).into())
 }
 
 /// Asks the cluster which of the `updates` change a task's secret variables.
@@ -343,14 +379,6 @@ fn fail_if_jobs_are_left(found: &ParsedJobs, exit: ExitCode) -> ExitCode {
         found.jobs_left
     ));
     Exit::Failed.into()
-}
-
-fn advise_on_corrections(found: &ParsedJobs) {
-    if found.has_corrected_lines {
-        complain(
-            "next: paste each corrected line above into the file that you import, and import it again, or failures of those jobs go unnoticed",
-        );
-    }
 }
 
 fn is_account(name: &str) -> bool {

@@ -15,6 +15,9 @@ pub(super) const SHOWN_DUES: usize = 2;
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct Command {
     pub(super) shell: String,
+    /// Set only after the task's id has been derived from the other fields.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) strict: Option<bool>,
     pub(super) stdin: String,
     pub(super) directory: String,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -87,8 +90,8 @@ pub(super) struct ParsedJobs {
     pub(super) jobs_left: usize,
     /// Place and text of what the user should know of jobs that are taken over.
     pub(super) notes: Vec<(String, String)>,
-    /// Whether a note has a corrected line, which the user should copy into the crontab.
-    pub(super) has_corrected_lines: bool,
+    /// Where a crontab's `MAILTO` names someone who expects to hear of failures.
+    pub(super) mail_position: Option<String>,
     /// For a worker: the command of each job by its id, and the user that runs them, if the crontab names one.
     pub(super) commands: BTreeMap<String, Command>,
     pub(super) user: Option<String>,

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use crate::import::crontab::variables;
 use crate::import::found::{Job, ParsedJobs, Setting};
+use crate::import::worker::StoredJob;
 use crate::task::body::patch_between;
 use xcron_core::task::secret::masked;
 use xcron_types::json::{Patch, RawJson};
@@ -103,12 +104,12 @@ impl Update {
 
 impl ImportedTask {
     /// Recognises a task that a crontab import created for `url_template`, and returns `None` for any other task.
-    /// `worker_commands` maps the job names in the worker's configuration to their commands.
+    /// `worker_jobs` has the jobs in the worker's file, by name.
     pub(super) fn recognise(
         id: String,
         definition: TaskSpec,
         url_template: &str,
-        worker_commands: &BTreeMap<String, String>,
+        worker_jobs: &BTreeMap<String, StoredJob>,
     ) -> Option<Self> {
         // The id of an imported task ends in eight hexadecimal digits.
         let (_, digest) = id.rsplit_once('-')?;
@@ -128,7 +129,7 @@ impl ImportedTask {
         let body: Value = serde_json::from_str(callback.body.as_ref()?.as_str()).ok()?;
         let command = match body["command"].as_str() {
             Some(command) => command.to_owned(),
-            None if body["job"] == id => worker_commands.get(&id).cloned().unwrap_or_default(),
+            None if body["job"] == id => worker_jobs.get(&id).map(|job| job.shell.clone()).unwrap_or_default(),
             None => return None,
         };
 
@@ -493,13 +494,6 @@ mod tests {
         let (ids, found, updates) = again("0 4 * * * a", "0 5 * * * a\n0 4 * * * a", "main");
         assert_eq!((&found.jobs[1].id, updates.len()), (&ids[0], 1));
         assert!(!updates[&ids[0]].is_needed());
-    }
-
-    #[test]
-    fn a_corrected_line_updates_its_task() {
-        let corrected = "0 4 * * * bash -o pipefail -c 'dump | gzip'";
-        let (ids, _, updates) = again("0 4 * * * dump | gzip", corrected, "main");
-        assert_eq!(updates[&ids[0]].changes, [r#"the command was "dump | gzip""#]);
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use url::{Host, Url};
 
 use crate::exit::{CliError, Exit, usage};
@@ -147,12 +147,19 @@ fn read_previous(path: &Path) -> anyhow::Result<Option<String>> {
     Ok(Some(text))
 }
 
-/// Maps each job in the worker file of an earlier import to its shell command. Empty if the file cannot be read, which
+/// What the worker file of an earlier import says about a job's line.
+#[derive(Deserialize)]
+pub(super) struct StoredJob {
+    pub(super) shell: String,
+    pub(super) strict: Option<bool>,
+}
+
+/// The jobs with a `shell` in the worker file of an earlier import, by name. Empty if the file cannot be read, which
 /// [`WorkerFile::prepare`] reports.
-pub(super) fn shells(path: &Path) -> BTreeMap<String, String> {
+pub(super) fn stored_jobs(path: &Path) -> BTreeMap<String, StoredJob> {
     let file: Option<toml::Table> = read_previous(path).ok().flatten().and_then(|text| text.parse().ok());
     let jobs = file.iter().filter_map(|file| file.get("jobs")?.as_table()).flatten();
-    jobs.filter_map(|(id, job)| Some((id.clone(), job.get("shell")?.as_str()?.to_owned())))
+    jobs.filter_map(|(id, job)| Some((id.clone(), job.clone().try_into().ok()?)))
         .collect()
 }
 
@@ -246,6 +253,9 @@ fn update_job(job: &mut toml::Table, command: &Command) -> anyhow::Result<()> {
         fields.remove("log_file");
     }
 
+    if command.strict.is_none() {
+        job.remove("strict");
+    }
     job.extend(fields);
     Ok(())
 }

@@ -1,7 +1,5 @@
 //! What commands say where new users have stumbled.
 
-use std::fs;
-
 use crate::commands::TARGET;
 use crate::commands::fixture::Fixture;
 use crate::harness::eventually;
@@ -106,19 +104,6 @@ async fn a_bulk_run_refuses_to_wait() {
         2,
         "--wait follows only one task",
     );
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_import_says_to_paste_its_corrected_lines() {
-    let fixture = Fixture::start().await;
-    let path = fixture.place.path("crontab");
-    fs::write(&path, "0 0 1 1 * dump | gzip\n").expect("writable");
-
-    let import = format!(
-        "import --from crontab {} --to {TARGET} --timezone UTC --yes",
-        path.display()
-    );
-    says(&fixture, &import, 0, "paste each corrected line");
 }
 
 #[tokio::test(flavor = "multi_thread")]

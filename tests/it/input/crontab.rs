@@ -204,9 +204,70 @@ async fn a_task_of_an_older_release_keeps_its_id_even_without_the_worker_file() 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_import_fails_if_it_leaves_a_job_behind() {
     let machine = Machine::start().await;
-    machine.import("MAILTO=ops\n0 1 * * * /opt/backup\n", "");
+    machine.import("MAILTO=\"\"\n0 1 * * * /opt/backup\n", "");
 
     let (code, output) = machine.import_in("UTC", "0 1 * * * /opt/backup\n@reboot /opt/warm\n", "");
 
     assert!(code == 1 && output.contains("jobs not imported: 1"), "{code} {output}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn mailto_is_dropped_only_if_an_alert_takes_its_place() {
+    let machine = Machine::start().await;
+    let text = format!("MAILTO=ops\n{PAYOUT}");
+
+    let (code, output) = machine.import_in("UTC", &text, "");
+    assert!(code == 2 && output.contains("xcron channel set"), "{code} {output}");
+    assert!(machine.tasks().is_empty());
+
+    ends(
+        &format!("channel set chat --kind webhook --url {URL} {}", machine.api),
+        0,
+        "",
+    );
+    machine.import(&text, "");
+}
+
+impl Machine {
+    /// The `strict` of the only job in the worker's file.
+    fn strict(&self) -> Option<bool> {
+        let text = fs::read_to_string(self.place.path("jobs.toml")).expect("written");
+        text.lines()
+            .find_map(|line| line.strip_prefix("strict = ")?.parse().ok())
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_line_with_two_meanings_is_asked_about_once() {
+    let machine = Machine::start().await;
+    let (line, worker) = ("@daily is-holiday || payout\n", machine.worker_flag());
+
+    let (code, output) = machine.import_in("UTC", line, &worker);
+    assert!(
+        code == 2 && output.contains("line 1: a command before ||"),
+        "{code} {output}"
+    );
+    assert!(machine.tasks().is_empty());
+
+    machine.import(line, &format!("{worker} --no-strict 1"));
+    machine.import(line, &worker);
+    assert_eq!(machine.strict(), Some(false));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_imported_job_keeps_its_meaning_until_the_user_changes_it() {
+    let machine = Machine::start().await;
+    let (line, worker) = ("@daily dump | gzip\n", machine.worker_flag());
+    machine.import(line, &worker);
+    let file = machine.place.path("jobs.toml");
+    let without_strict = fs::read_to_string(&file)
+        .expect("written")
+        .replace("strict = true\n", "");
+    fs::write(&file, &without_strict).expect("writable");
+
+    machine.import(line, &worker);
+    assert_eq!(fs::read_to_string(&file).expect("kept"), without_strict);
+
+    machine.import(line, &format!("{worker} --strict 1"));
+    assert_eq!(machine.strict(), Some(true));
 }

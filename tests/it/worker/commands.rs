@@ -48,6 +48,25 @@ async fn a_crontab_moves_into_a_worker_and_runs_as_under_cron() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_imported_pipe_fails_with_its_first_command() {
+    let place = Place::new();
+    let node = place.node().start().await;
+    let crontab = place.path("crontab");
+    fs::write(&crontab, "0 0 1 1 * sh -c 'exit 3' | gzip > dump.gz\n").expect("writable");
+    let (api, to) = (format!("--api {}", node.address()), free_address());
+    let import = format!(
+        "import {api} --from crontab {} --worker {} --to http://{to}/ --timezone UTC --yes",
+        crontab.display(),
+        place.path("jobs.toml").display()
+    );
+    ends(&import, 0, "tasks imported: 1");
+
+    let _worker = Worker::start(&place, "");
+    let id = ends(&format!("task list {api} -o id"), 0, "");
+    ends(&format!("task run {api} --wait {id}"), 1, "exit code 3");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn waiting_follows_its_own_run_of_a_plain_callback() {
     let (place, sink) = (Place::new(), Sink::start().await);
     let node = place.node().start().await;

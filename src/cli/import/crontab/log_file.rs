@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::import::crontab::words;
+use xcron_worker::words;
 
 /// Finds the file to which the last command in `command_line` redirects standard error, as in
 /// `backup.sh >> backup.log 2>&1`. `home` is the initial working directory.

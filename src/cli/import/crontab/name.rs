@@ -7,9 +7,9 @@ use std::cell::Cell;
 
 use url::Url;
 
-use crate::import::crontab::words::split;
 use xcron_core::task::secret::is_secret;
 use xcron_types::limits::NAME_CHARS_MAX;
+use xcron_worker::words::split;
 
 mod launchers;
 #[cfg(test)]

@@ -6,21 +6,21 @@
 use std::collections::BTreeSet;
 
 use crate::exit::{CliError, Exit};
-use crate::import::crontab::{exit_code, name, words};
+use crate::import::crontab::name;
 use crate::import::found::Job;
 use crate::import::reimport::{ImportedTask, Reimport};
+use xcron_worker::words;
 
 /// Tests whether a task is the one that an earlier import created for a crontab job.
 type MatchRule = fn(&Job, &ImportedTask, &Reimport<'_>) -> bool;
 
-const RULES_MOST_RELIABLE_FIRST: [MatchRule; 9] = [
+const RULES_MOST_RELIABLE_FIRST: [MatchRule; 8] = [
     is_unchanged_with_same_hash,
     is_unchanged_in_same_zone,
     is_unchanged_in_any_zone,
     is_unchanged_with_hash_of_kept_zone,
     is_schedule_edit,
     has_only_same_hash,
-    is_correction,
     is_minor_command_edit,
     is_confirmed_command_edit,
 ];
@@ -58,19 +58,6 @@ fn is_schedule_edit(job: &Job, task: &ImportedTask, import: &Reimport<'_>) -> bo
 /// stored only in the worker's file, which may have been lost or edited by hand.
 fn has_only_same_hash(job: &Job, task: &ImportedTask, import: &Reimport<'_>) -> bool {
     may_be_from_this_crontab(task, import) && id_has_hash_of(task, job, import.zone_after_update(job, task))
-}
-
-/// Matches a line that is the correction which the import has printed for the task's command.
-fn is_correction(job: &Job, task: &ImportedTask, import: &Reimport<'_>) -> bool {
-    if !may_be_from_this_crontab(task, import) || !task.has_schedule(job) || !task.has_user(job) {
-        return false;
-    }
-
-    // A worker's task does not say which shell runs it.
-    let mut findings = ["sh", "bash"]
-        .into_iter()
-        .filter_map(|shell| exit_code::examine(&task.command, shell));
-    findings.any(|finding| finding.correction.as_ref() == Some(&job.command))
 }
 
 /// Matches a line whose command has changed only slightly, for example by an added `--quiet`.

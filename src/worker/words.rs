@@ -9,17 +9,17 @@ type Letters<'a> = Peekable<Chars<'a>>;
 
 /// A program with its arguments, such as one stage of a pipeline.
 #[derive(Debug, Default)]
-pub(in crate::import) struct SimpleCommand {
+pub struct SimpleCommand {
     /// The command's words without their quotes. A substitution such as `$(date +%F)` stays within one word.
-    pub(in crate::import) words: Vec<String>,
+    pub words: Vec<String>,
     /// The files and descriptors that the command's input and output are redirected to.
-    pub(in crate::import) redirections: Vec<String>,
+    pub redirections: Vec<String>,
     /// Whether the command follows `||`, and so runs only after a failure.
-    pub(super) is_fallback: bool,
+    pub is_fallback: bool,
 }
 
 /// The smallest unit of a line of shell.
-pub(super) enum Token {
+pub(crate) enum Token {
     Word(String),
     /// A redirection such as `2>> errors.log`, with its target.
     Redirection(String),
@@ -31,7 +31,7 @@ pub(super) enum Token {
 
 /// Splits a line of shell into its simple commands, at operators such as `;`, `&&` and `|`. Nothing is expanded. The
 /// last command may be empty.
-pub(in crate::import) fn split(line: &str) -> Vec<SimpleCommand> {
+pub fn split(line: &str) -> Vec<SimpleCommand> {
     let mut letters = line.chars().peekable();
     let mut commands = Vec::new();
     let mut current = SimpleCommand::default();
@@ -53,7 +53,7 @@ pub(in crate::import) fn split(line: &str) -> Vec<SimpleCommand> {
 }
 
 /// Returns the tokens of a line, each with its position. The time grows with the square of the line's length.
-pub(super) fn tokens(line: &str) -> Vec<(Token, Range<usize>)> {
+pub(crate) fn tokens(line: &str) -> Vec<(Token, Range<usize>)> {
     let position = |rest: &Letters<'_>| line.len() - rest.clone().map(char::len_utf8).sum::<usize>();
     let mut letters = line.chars().peekable();
     let mut tokens = Vec::new();
