@@ -35,7 +35,7 @@ const CREATE_OPTIONS: [(&str, &str); 11] = [
     ("cron", "Run on a schedule, such as '0 8 * * MON-FRI'"),
     ("at", "Run once, such as at '2100-01-01 08:00' in --tz"),
     ("after", "Run once after a delay, such as 30m"),
-    ("every", "Run at an interval, such as 5m"),
+    ("every", "Run at an interval, such as 5m, 2w or 1mo"),
     ("fixed-delay", "Run this long after the previous run ends"),
     ("timezone", "Such as Europe/Berlin"),
     ("to", "Callback URL"),

@@ -14,7 +14,7 @@ use crate::task::{
     Bounds, CalendarUse, Dialect, Exclusion, FireKey, Life, LiveFire, LongJob, Outcome, Phase, Schedule, TaskState,
     TaskView, Trigger, Verdict,
 };
-use xcron_schedule::{Cron, CronError, DayChoice, Seed, Series, Timetable};
+use xcron_schedule::{Cron, CronError, DayChoice, LocalInterval, Seed, Series, Timetable};
 use xcron_types::instant::{duration, rfc3339_ms};
 use xcron_types::language::{Language, Phrase};
 
@@ -168,9 +168,21 @@ fn rule(schedule: &Schedule, dialect: Dialect, seed: Seed, created_ms: u64, lang
             .t("Runs {} after the previous run has ended.")
             .with(duration(*interval_ms)),
         Schedule::Every { interval_ms, anchor_ms } => every(*interval_ms, anchor_ms.unwrap_or(created_ms)),
+        Schedule::EveryLocal {
+            step,
+            anchor_ms,
+            timezone,
+        } => {
+            let zone = timezone.as_deref().unwrap_or("UTC");
+            match LocalInterval::new(*step, anchor_ms.unwrap_or(created_ms), zone) {
+                Ok(local) => language.t("Runs {}.").with(local.phrase(language)),
+                Err(error) => unreadable(zone, &error, language),
+            }
+        }
         Schedule::Cron { expression, timezone } => match Series::parse(expression, timezone, dialect, seed, created_ms)
         {
             Ok(Series::Cron(cron)) => language.t("Runs {}.").with(cron.phrase(language)),
+            Ok(Series::Local(local)) => language.t("Runs {}.").with(local.phrase(language)),
             Ok(Series::Every { interval_ms, anchor_ms }) => every(interval_ms, anchor_ms),
             Ok(Series::Once { at_ms }) => once(at_ms),
             Err(error) => unreadable(expression, &error, language),

@@ -41,6 +41,8 @@ use xcron_types::text::{escaped_json, is_control};
 use xcron_types::v1::{Progress, Schedule, TaskSpec};
 
 pub const LINE_V1: u32 = 1;
+/// The version of a task's line in which `every` counts calendar days or months. In version 1, a day has 24 hours.
+pub const LINE_V2: u32 = 2;
 /// The version byte of a line's `runs`.
 const RUNS_V1: u8 = 1;
 /// The longest line. It fits a task with the largest body, even if every character is escaped.
@@ -242,7 +244,11 @@ fn line<'a>(task: &'a Task, state: &'a TaskState, known_at_ms: Option<u64>) -> R
         spec.progress.get_or_insert_default().moved_from = stored.callback.moved_from().to_vec();
     }
     Ok(Line {
-        v: LINE_V1,
+        v: if stored.schedule.has_local_interval() {
+            LINE_V2
+        } else {
+            LINE_V1
+        },
         task: spec,
         state: StateLine {
             life: life.name(),

@@ -11,6 +11,7 @@ pub(crate) mod error;
 mod fixed_delay;
 mod handling;
 pub mod headers;
+pub mod interval;
 pub mod json;
 pub mod mistakes;
 pub mod outset;

@@ -51,7 +51,7 @@ pub(crate) fn delay_after_open_run(task: &TaskInfo) -> Option<Duration> {
 
     // Only scheduled runs have a number, and only they move the next due time.
     let is_open = task.running.iter().any(|job| job.run > 0) || task.retrying.iter().any(|retry| retry.run > 0);
-    if is_open { schedule.every } else { None }
+    if is_open { schedule.every?.duration() } else { None }
 }
 
 /// Formats a duration as a person would say it: `12 ms`, `7.3 s`, `26 s`, `4 min 30 s`, `14 min` or `2 h 5 min`.

@@ -14,7 +14,7 @@ use crate::times::{Times, zone_of};
 use crate::visit::Visit;
 use xcron_types::calendars::{Calendar, CalendarDefinition};
 use xcron_types::instant::read_date;
-use xcron_types::json::{Bounded, ScheduleTime, Timestamp};
+use xcron_types::json::{Bounded, Interval, ScheduleTime, Timestamp};
 use xcron_types::task::Verdict;
 use xcron_types::v1::{Outcome, PreviewRequest, Schedule, TaskInfo, Trigger};
 
@@ -466,6 +466,7 @@ fn remaining_schedule(task: &TaskInfo, from: Timestamp) -> Schedule {
 fn replace_fixed_delay_with_interval(schedule: &mut Schedule, task: &TaskInfo) {
     if schedule.fixed_delay == Some(true) {
         schedule.anchor = task.next_due_at.map(Into::into);
+        schedule.every = schedule.every.and_then(Interval::duration).map(Into::into);
     }
     schedule.fixed_delay = None;
 }

@@ -119,7 +119,9 @@ impl<'a> TaskDetails<'a> {
             return false;
         }
         if let Some(interval) = schedule.every {
-            return interval.as_millis() < POLL_INTERVAL_MS;
+            return interval
+                .duration()
+                .is_some_and(|length| length.as_millis() < POLL_INTERVAL_MS);
         }
 
         let next_runs = self

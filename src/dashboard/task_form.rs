@@ -6,6 +6,7 @@ use xcron_types::v1::Schedule;
 
 // Values of the schedule type selector, separated by spaces, for `Field::only_if_selected`.
 const REPEATING_EXCEPT_FIXED_DELAY: &str = "cron every any";
+const REPEATING_EXCEPT_INTERVAL: &str = "cron any fixed_delay";
 const REPEATING_TYPES: &str = "cron every any fixed_delay";
 const TYPES_WITH_CRON: &str = "cron any";
 
@@ -88,6 +89,12 @@ fn schedule_fields(visit: &Visit, calendars: &[&str]) -> Vec<Field> {
         Field::new("every", Kind::Text, visit.t("Interval"))
             .json_path("schedule.every")
             .example("1h")
+            .help(visit.t("Days, weeks and months, such as 1d, 2w or 3mo, keep the local time."))
+            .only_if_selected("every"),
+        Field::new("every_from", Kind::Time, visit.t("Count from"))
+            .json_path("schedule.start_at")
+            .example("2100-01-08 09:00")
+            .help(visit.t("The first run. Months need it."))
             .only_if_selected("every"),
         // The API expresses a fixed delay as `every` plus the flag `fixed_delay`. A hidden field sends the flag.
         Field::new("fixed_delay", Kind::Text, visit.t("Fixed delay"))
@@ -199,7 +206,7 @@ fn schedule_option_fields(visit: &Visit) -> Vec<Field> {
             .only_if_selected("every"),
         Field::new("start_at", Kind::Time, visit.t("No runs before"))
             .json_path("schedule.start_at")
-            .only_if_selected(REPEATING_TYPES),
+            .only_if_selected(REPEATING_EXCEPT_INTERVAL),
         Field::new("end_at", Kind::Time, visit.t("No runs from"))
             .json_path("schedule.end_at")
             .only_if_selected(REPEATING_EXCEPT_FIXED_DELAY),

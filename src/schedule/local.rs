@@ -28,7 +28,7 @@ pub fn local_time(ms: u64, timezone: Option<&str>) -> String {
     }
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalClock(Zone);
 
 /// An offset to add to a time. Offsets in days and months keep the local time of day.
@@ -61,6 +61,29 @@ impl LocalClock {
             AmbiguousOffset::Gap { after, .. } => self.0.offset_span_at(local - i64::from(after.seconds())).end * 1_000,
         };
         at_ms.max(0).unsigned_abs()
+    }
+
+    /// Whether the clocks jump over this local time.
+    pub fn skips(&self, local_ms: u64) -> bool {
+        let shown = Offset::UTC.to_datetime(timestamp((local_ms / 1_000).cast_signed()));
+        matches!(
+            self.0.0.to_ambiguous_timestamp(shown).offset(),
+            AmbiguousOffset::Gap { .. }
+        )
+    }
+
+    /// The local time of an instant, in the form that [`Self::instant_ms`] takes.
+    pub fn local_ms(&self, at_ms: u64) -> u64 {
+        at_ms.saturating_add_signed(self.0.offset((at_ms / 1_000).cast_signed()) * 1_000)
+    }
+
+    pub(super) fn name(&self) -> &str {
+        self.0.name()
+    }
+
+    /// Formats an instant as `2026-03-08 03:00:00 -04:00 Sun`.
+    pub(super) fn text(&self, at_ms: u64) -> String {
+        self.0.text((at_ms / 1_000).cast_signed())
     }
 
     /// Whether the zone has a standing rule that changes its clocks, such as daylight saving time.
@@ -128,7 +151,7 @@ impl LocalClock {
         at.checked_add(span)
     }
 
-    fn zoned(&self, at_ms: u64) -> Zoned {
+    pub(super) fn zoned(&self, at_ms: u64) -> Zoned {
         let instant = Timestamp::from_millisecond(at_ms.cast_signed()).unwrap_or(Timestamp::MAX);
         instant.to_zoned(self.0.0.clone())
     }

@@ -2,7 +2,7 @@
 
 use crate::seconds::Seconds;
 use crate::times::DAY;
-use crate::{Cron, Missed};
+use crate::{Cron, LocalInterval, Missed};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Series {
@@ -13,6 +13,7 @@ pub enum Series {
         /// Any due time of the series, in milliseconds since the Unix epoch, or [`Series::FLOATING_ANCHOR`].
         anchor_ms: u64,
     },
+    Local(LocalInterval),
     /// Only as a part of a list: a one-shot has no timetable.
     Once {
         /// Milliseconds since the Unix epoch.
@@ -38,6 +39,7 @@ impl Series {
     pub(super) fn next_after(&self, after_ms: u64) -> Option<u64> {
         match self {
             Self::Cron(cron) => cron.next_after(after_ms),
+            Self::Local(interval) => interval.next_after(after_ms),
             Self::Once { at_ms } => Some(*at_ms).filter(|at_ms| *at_ms > after_ms),
             Self::Every {
                 interval_ms,
@@ -73,6 +75,7 @@ impl Series {
                 latest_ms: due_ms,
                 skipped: 0,
             },
+            (Self::Local(interval), Some(_)) => interval.missed(due_ms, now_ms),
             (Self::Cron(_) | Self::Once { .. }, Some(latest_ms)) => Missed { latest_ms, skipped: 1 },
             (Self::Every { interval_ms, .. }, Some(next_ms)) => {
                 let further = (now_ms - next_ms) / interval_ms;
@@ -101,6 +104,16 @@ impl Series {
         match self {
             Self::Every { interval_ms, .. } => {
                 dues.put_series(first, i64::try_from(interval_ms / 1_000).unwrap_or(DAY));
+            }
+            Self::Local(interval) => {
+                dues.put(first, true);
+
+                // After clocks go forward, two due times can fall on one day of UTC.
+                let second_ms = interval.next_after((midnight + first).unsigned_abs() * 1_000);
+                let second = second_ms.map(|ms| (ms / 1_000).cast_signed() - midnight);
+                if let Some(second) = second.filter(|second| *second < DAY) {
+                    dues.put(second, true);
+                }
             }
             Self::Cron(_) | Self::Once { .. } => dues.put(first, true),
         }

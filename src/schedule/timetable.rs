@@ -127,9 +127,15 @@ impl Timetable {
         shortest_ms
     }
 
-    /// The instant on the clocks of the first crontab line, if there is one.
+    /// The instant on the clocks of the first series that has a time zone, if there is one.
     pub fn local_text(&self, at_ms: u64) -> Option<String> {
-        self.rhythm.cron().map(|cron| cron.local_text(at_ms))
+        if let Some(cron) = self.rhythm.cron() {
+            return Some(cron.local_text(at_ms));
+        }
+        self.rhythm.series().iter().find_map(|series| match series {
+            Series::Local(interval) => Some(interval.clock.text(at_ms)),
+            _ => None,
+        })
     }
 }
 
@@ -149,15 +155,22 @@ impl Rhythm {
 
     /// The first crontab line.
     pub fn cron(&self) -> Option<&Cron> {
-        let series = match self {
+        if let Self::Business(business) = self {
+            return business.first_line();
+        }
+        self.series().iter().find_map(|series| match series {
+            Series::Cron(cron) => Some(cron),
+            Series::Every { .. } | Series::Local(_) | Series::Once { .. } => None,
+        })
+    }
+
+    /// Its series, unless it follows a calendar.
+    fn series(&self) -> &[Series] {
+        match self {
             Self::Single(series) => std::slice::from_ref(series),
             Self::Mixed(mixed) => &mixed.series,
-            Self::Business(business) => return business.first_line(),
-        };
-        series.iter().find_map(|series| match series {
-            Series::Cron(cron) => Some(cron),
-            Series::Every { .. } | Series::Once { .. } => None,
-        })
+            Self::Business(_) => &[],
+        }
     }
 }
 

@@ -57,6 +57,18 @@ impl Window {
                 let interval = second(*interval_ms).max(1);
                 self.shapes.add_every(interval, second(*anchor_ms) - origin);
             }
+            Series::Local(interval) => {
+                let before_ms = (self.from.unsigned_abs() * 1_000).saturating_sub(1);
+                let Some(due_ms) = interval.next_after(before_ms) else {
+                    return;
+                };
+                self.add_due_second(second(due_ms));
+
+                // The due times are not evenly spaced, so each gets a window of its own.
+                if let Some(next_ms) = interval.next_after(due_ms) {
+                    self.end = self.end.min(second(next_ms));
+                }
+            }
             Series::Once { at_ms } => self.add_due_second(second(*at_ms)),
         }
     }

@@ -3,6 +3,7 @@
 //! Two expressions get the same sentence exactly if they match the same local times; `tests/laws.rs` checks that.
 
 mod chinese;
+mod interval;
 
 use crate::Cron;
 use crate::error::Field;

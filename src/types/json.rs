@@ -8,6 +8,7 @@
 
 pub mod diff;
 mod error;
+mod interval;
 pub mod invalid;
 pub mod merge;
 mod named;
@@ -23,6 +24,7 @@ use serde::de::{DeserializeOwned, Error as _};
 use crate::json::error::Error;
 use crate::query;
 
+pub use interval::Interval;
 pub use invalid::{Fault, Invalid, malformed, must_be};
 pub use named::one_of;
 pub use object::{JsonMembers, wrong_type};

@@ -12,6 +12,7 @@ use xcron_client::TestNode;
 use crate::test_clock;
 
 mod intervals;
+mod local_intervals;
 mod placeholders;
 mod zones;
 

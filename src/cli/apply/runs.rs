@@ -11,7 +11,7 @@ use xcron_client::{Client, Error, Request};
 use xcron_schedule::LocalClock;
 use xcron_schedule::period::Unit;
 use xcron_types::calendars::{CalendarEffect, RunChangeKind};
-use xcron_types::json::{Patch, Timestamp};
+use xcron_types::json::{Interval, Patch, Timestamp};
 use xcron_types::v1::{Explanation, OnHoliday, PreviewRequest, Schedule, TaskInfo, TaskSpec};
 
 const DAY_MS: u64 = 86_400_000;
@@ -165,6 +165,8 @@ pub(super) async fn of_task(
         _ => fetch_due_times(client, id, old_schedule, created_at).await?,
     };
     let stored_schedule = old.map(|old| &old.definition.schedule);
+    let new_schedule = new_schedule.map(|new| with_kept_interval(new, stored_schedule));
+    let new_schedule = new_schedule.as_ref();
     let has_new_start = new_schedule.is_some_and(|new| counts_from_start(new, stored_schedule));
     let new_origin = if has_new_start { None } else { created_at };
     let new_times = fetch_due_times(client, id, new_schedule, new_origin).await?;
@@ -191,6 +193,25 @@ pub(super) async fn of_task(
     Ok(compare(&old_times, &new_times, truncated_at, zone, now.as_millis()))
 }
 
+/// Returns `new` as the node will store it: days that repeat a `stored` interval of hours keep their 24 hours.
+fn with_kept_interval(new: &Schedule, stored: Option<&Schedule>) -> Schedule {
+    let mut kept = new.clone();
+    let Some(stored) = stored else { return kept };
+
+    let has_same_start = match (new.start_at, stored.start_at) {
+        (Some(start), Some(stored_start)) => is_same_time(start, stored_start, stored),
+        (start, stored_start) => start == stored_start,
+    };
+    if has_same_start
+        && new.timezone == stored.timezone
+        && let Some(Interval::Exact(length)) = stored.every
+        && new.every.and_then(Interval::duration) == Some(length)
+    {
+        kept.every = stored.every;
+    }
+    kept
+}
+
 /// Whether the interval of `new` will count from its `start_at`. It does not if the `stored` task has the same interval
 /// and start, and counts from its creation.
 fn counts_from_start(new: &Schedule, stored: Option<&Schedule>) -> bool {
@@ -198,7 +219,8 @@ fn counts_from_start(new: &Schedule, stored: Option<&Schedule>) -> bool {
 
     let keeps_due_times = stored.is_some_and(|stored| {
         let has_same_start = stored.start_at.is_some_and(|time| is_same_time(start, time, stored));
-        has_same_start && stored.every == new.every && stored.anchor.is_none()
+        let length = |schedule: &Schedule| schedule.every.and_then(Interval::duration);
+        has_same_start && length(stored) == length(new) && stored.anchor.is_none()
     });
     !keeps_due_times
 }

@@ -6,7 +6,7 @@ use crate::output::Show;
 use crate::output::times::Times;
 use xcron_schedule::{LocalClock, split_timezone};
 use xcron_types::instant::{Written, read_date};
-use xcron_types::json::{Duration, ScheduleTime, Timestamp};
+use xcron_types::json::{Duration, Interval, ScheduleTime, Timestamp};
 use xcron_types::v1::{CalendarRule, Dialect, Exclusion, OnHoliday, Schedule, ScheduleEntry};
 
 pub(crate) mod fixed_hour;
@@ -24,9 +24,9 @@ pub(super) struct ScheduleFlags {
     /// Run once after this delay, such as 30m or 1h30m
     #[arg(long, value_name = "DURATION", group = "kind")]
     after: Option<Duration>,
-    /// Interval between runs, such as 5m
+    /// Interval between runs, such as 5m; days, weeks and months (1d, 2w, 3mo) keep the local time of --start-at
     #[arg(long, value_name = "DURATION", group = "kind")]
-    every: Option<Duration>,
+    every: Option<Interval>,
     /// Run repeatedly, each time this long after the previous run has ended, such as 5s
     #[arg(long, value_name = "DURATION", group = "kind")]
     fixed_delay: Option<Duration>,
@@ -110,7 +110,7 @@ impl ScheduleFlags {
         schedule.at = self.at;
         schedule.after = self.after;
         // The API expresses `--fixed-delay 5m` as `every: 5m` with `fixed_delay: true`.
-        schedule.every = self.every.or(self.fixed_delay);
+        schedule.every = self.every.or(self.fixed_delay.map(Interval::Exact));
         if self.fixed_delay.is_some() {
             schedule.fixed_delay = Some(true);
         }

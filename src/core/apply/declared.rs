@@ -27,7 +27,9 @@ impl<V: View> Batch<'_, V> {
         let end_ms = match task.definition.schedule {
             Schedule::Once { at_ms: due_ms } => Some(due_ms),
             Schedule::After { .. } | Schedule::Manual => return Ok(false),
-            Schedule::Cron { .. } | Schedule::Every { .. } | Schedule::Any(_) => task.definition.bounds.end_ms,
+            Schedule::Cron { .. } | Schedule::Every { .. } | Schedule::EveryLocal { .. } | Schedule::Any(_) => {
+                task.definition.bounds.end_ms
+            }
         };
         // A create is judged by the time at which its request came, which may be earlier.
         let expire_ms = end_ms.map(|end_ms| end_ms.saturating_add(RECEIVED_BEFORE_MS_MAX));

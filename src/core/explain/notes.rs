@@ -66,7 +66,7 @@ fn clock_change_note(schedule: &Schedule, zone: &str, language: Language) -> Opt
         return None;
     }
 
-    let note = language.t("The interval counts days of 24 hours, so its local time shifts when clocks change in {}, and a date can be repeated or left out. To keep the local time, use a cron expression.");
+    let note = language.t("The interval counts days of 24 hours, so its local time shifts when clocks change in {}, and a date can be repeated or left out. To keep the local time, update only `every`, to days or weeks such as 1d.");
     Some(note.with(zone).into())
 }
 
@@ -217,12 +217,13 @@ mod tests {
     #[test]
     fn whole_days_have_a_note_only_where_clocks_change() {
         for (field, value, zone, has_note) in [
-            ("every", "1d", "Europe/Berlin", true),
+            ("every", "24h", "Europe/Berlin", true),
+            ("every", "1d", "Europe/Berlin", false),
             ("every", "168h", "America/New_York", true),
             ("cron", "rate(1 day)", "Europe/Berlin", true),
             ("cron", "@daily", "Europe/Berlin", false),
             ("every", "1h", "Europe/Berlin", false),
-            ("every", "1d", "Asia/Shanghai", false),
+            ("every", "24h", "Asia/Shanghai", false),
         ] {
             let notes = schedule_notes(&json!({field: value, "timezone": zone}));
             assert_eq!(notes.contains("clocks change"), has_note, "{value} in {zone}");

@@ -7,7 +7,7 @@ use serde::de::IgnoredAny;
 use serde_json::json;
 use serde_json::value::RawValue;
 
-use crate::export::{LINE_V1, RUNS_V1, ReadLine, ReadState};
+use crate::export::{LINE_V1, LINE_V2, RUNS_V1, ReadLine, ReadState};
 use crate::form::merge::merge;
 use crate::form::{json, outset, read, sizes};
 use crate::intent::{ImportTerms, Intent};
@@ -18,7 +18,7 @@ use xcron_types::id::{DEFAULT, Namespace, TaskId};
 use xcron_types::json::{Fault, Invalid, Timestamp, malformed, must_be};
 use xcron_types::limits::{BATCH_ITEM_BYTES_MAX, CONTENT_TYPE_BYTES_MAX, REQUEST_BYTES_MAX};
 use xcron_types::text::escaped_json;
-use xcron_types::v1::PauseRequest;
+use xcron_types::v1::{self as api, PauseRequest};
 
 /// The longest `runs`. Together with the largest definition, it fits into a log entry.
 const RUNS_CHARS_MAX: usize = 256 << 10;
@@ -147,13 +147,19 @@ impl ReadLine<'_> {
     /// The definition with the schedule as its client wrote it, and with its `progress`.
     pub(super) fn original_definition(&self) -> String {
         let definition = self.definition();
-        let Some(original) = self.original else {
+        let definition = if let Some(original) = self.original {
+            // Remove the adjusted schedule first, or the patch would mix the fields of both.
+            merge(&merge(&definition, r#"{"schedule":null}"#), original.get())
+        } else {
             let progress = json!({"progress": {"created_at": self.state.created_at}});
-            return merge(&definition, &progress.to_string());
+            merge(&definition, &progress.to_string())
         };
 
-        // Remove the adjusted schedule first, or the patch would mix the fields of both.
-        merge(&merge(&definition, r#"{"schedule":null}"#), original.get())
+        if self.v == LINE_V1 {
+            with_days_in_hours(definition)
+        } else {
+            definition
+        }
     }
 
     fn exported_runs(&self) -> Result<Option<ExportedRuns>, Invalid> {
@@ -183,6 +189,23 @@ impl ReadLine<'_> {
     }
 }
 
+/// Writes the days in the intervals of a JSON `definition` as hours, so that a node does not read them as calendar days.
+fn with_days_in_hours(definition: String) -> String {
+    let schedule = json::value_at(&definition, "schedule").filter(|schedule| schedule.contains(r#""every""#));
+    // The node reports an invalid schedule.
+    let Some(Ok(mut schedule)) = schedule.map(serde_json::from_str::<api::Schedule>) else {
+        return definition;
+    };
+
+    let listed = schedule.any.iter_mut().flatten().map(|entry| &mut entry.every);
+    for every in listed.chain([&mut schedule.every]).flatten() {
+        if let Some(length) = every.duration() {
+            *every = length.into();
+        }
+    }
+    merge(&definition, &json!({"schedule": schedule}).to_string())
+}
+
 /// A task's line, as the node that imports it has read it.
 #[derive(Debug)]
 pub struct ImportRequest {
@@ -194,8 +217,8 @@ impl ImportRequest {
     /// `runs_overdue` is the client's choice to send the runs that the old cluster may have sent since the export.
     pub fn read(text: &[u8], id: &TaskId, runs_overdue: bool, now_ms: u64) -> Result<Self, Invalid> {
         let line = ReadLine::from_json(text).map_err(|error| not_a_line(&error))?;
-        if line.v != LINE_V1 {
-            return Err(must_be("v", LINE_V1));
+        if !(LINE_V1..=LINE_V2).contains(&line.v) {
+            return Err(must_be("v", format_args!("{LINE_V1} or {LINE_V2}")));
         }
         if !line.state.has_known_life() {
             return Err(must_be("state.life", "pending or finished"));

@@ -6,17 +6,21 @@
 //! reads only what a request states, and whoever has the stored task completes it here: the accepting node, or the
 //! leader for a patch. The accepting node reads the task only if [`Defaults::of`] finds something to decide.
 
+use crate::form::interval;
 use crate::form::json::value_at;
+use crate::form::replace::is_written_back;
 use crate::task::{Bounds, Definition, Schedule};
 use crate::template;
 use xcron_schedule::{Seed, Series};
 use xcron_types::instant::rfc3339_ms;
-use xcron_types::json::{Fault, Invalid};
+use xcron_types::json::{Duration, Fault, Interval, Invalid};
 
 /// What remains to be decided about a definition that a request has stated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Defaults {
     placeholders: Placeholders,
+    /// The request writes a task back with whole days in milliseconds, as an SDK does that knows only durations.
+    has_days_in_ms: bool,
     now_ms: u64,
 }
 
@@ -53,15 +57,34 @@ impl Defaults {
             lacks_anchor || anchor_after_first_run(entry, bounds, now_ms).is_some()
         });
 
-        let is_complete = placeholders == Placeholders::Decided && !has_open_interval;
+        let has_whole_days = matches!(
+            definition.schedule,
+            Schedule::Every { interval_ms, .. } if Interval::whole_days(Duration::from_millis(interval_ms)).is_some()
+        );
+        let has_days_in_ms = has_whole_days
+            && value_at(&request, "schedule.every").is_some_and(|every| every.ends_with("ms\""))
+            && is_written_back(&request);
+
+        let needs_stored_schedule = has_open_interval || has_days_in_ms || definition.schedule.has_local_interval();
+        let is_complete = placeholders == Placeholders::Decided && !needs_stored_schedule;
         if is_complete || states("progress") {
             return None;
         }
-        Some(Self { placeholders, now_ms })
+        Some(Self {
+            placeholders,
+            has_days_in_ms,
+            now_ms,
+        })
     }
 
     /// Completes `new`. `stored` is the task with its id, if there is one.
     pub fn apply(self, new: &mut Definition, stored: Option<&Definition>) -> Result<(), Invalid> {
+        if let Some(stored) = stored {
+            interval::keep_exact_days(new, stored);
+            if self.has_days_in_ms {
+                interval::keep_calendar_days(new, stored);
+            }
+        }
         complete_intervals(new, stored, self.now_ms)?;
         self.apply_to_callback(new, stored)
     }
@@ -84,6 +107,11 @@ pub(super) fn complete_patched(
     patch: &str,
     now_ms: u64,
 ) -> Result<(), Invalid> {
+    // A patch that repeats the whole schedule also names its zone. One with only `every` asks for calendar days.
+    let names = |field| value_at(patch, field).is_some();
+    if !names("schedule.every") || names("schedule.timezone") {
+        interval::keep_exact_days(new, stored);
+    }
     complete_intervals(new, Some(stored), now_ms)?;
 
     match value_at(patch, "callback.template") {
@@ -165,12 +193,10 @@ pub fn anchor_at_start(schedule: &mut Schedule, bounds: &mut Bounds, kept_ms: &[
     }
     let zone: Option<Box<str>> = schedule.timezone().map(Into::into);
 
-    let entries = match &mut *schedule {
-        Schedule::Any(list) => list.as_mut_slice(),
-        single => std::slice::from_mut(single),
-    };
-    for entry in entries {
-        if let Some(interval_ms) = unanchored_interval_ms(entry, bounds)
+    for entry in schedule.entries_mut() {
+        if let Schedule::EveryLocal { anchor_ms, .. } = entry {
+            anchor_ms.get_or_insert(start_ms);
+        } else if let Some(interval_ms) = unanchored_interval_ms(entry, bounds)
             && !kept_ms.contains(&interval_ms)
         {
             let anchor_ms = Some(start_ms);
@@ -203,12 +229,16 @@ fn unanchored_interval_ms(entry: &Schedule, bounds: &Bounds) -> Option<u64> {
 
 /// The anchor of an interval that has a future run before that anchor.
 fn anchor_after_first_run(entry: &Schedule, bounds: &Bounds, now_ms: u64) -> Option<u64> {
-    let Schedule::Every { interval_ms, anchor_ms } = entry else {
+    let (Schedule::Every { anchor_ms, .. } | Schedule::EveryLocal { anchor_ms, .. }) = entry else {
         return None;
     };
     let anchor_ms = anchor_ms.filter(|_| !entry.is_fixed_delay())?;
 
-    let previous_ms = anchor_ms.checked_sub(*interval_ms)?;
+    let previous_ms = match entry.series(bounds.dialect, Seed::default(), anchor_ms).ok()?.first()? {
+        Series::Every { interval_ms, .. } => anchor_ms.checked_sub(*interval_ms)?,
+        Series::Local(local) => local.before_anchor_ms(),
+        Series::Cron(_) | Series::Once { .. } => return None,
+    };
     let is_due = previous_ms > now_ms && previous_ms >= bounds.start_ms.unwrap_or(0);
     is_due.then_some(anchor_ms)
 }

@@ -1,6 +1,7 @@
 //! Refuses the options that cannot work with `schedule.fixed_delay`, each by its name and with the reason.
 
 use crate::task::{Definition, Misfire, Overlap, Schedule};
+use xcron_schedule::Step;
 use xcron_types::json::{Invalid, malformed};
 use xcron_types::v1 as api;
 
@@ -54,7 +55,15 @@ pub(super) fn check_policies(definition: &Definition) -> Result<(), Invalid> {
 
 /// Whether a definition that omits `schedule.fixed_delay` could have come from a task that has the field.
 pub(super) fn is_possible_for(definition: &Definition) -> bool {
-    matches!(definition.schedule, Schedule::Every { anchor_ms: None, .. })
+    matches!(
+        definition.schedule,
+        Schedule::Every { anchor_ms: None, .. }
+            | Schedule::EveryLocal {
+                step: Step::Days(_),
+                anchor_ms: None,
+                ..
+            }
+    )
 }
 
 fn refuse_if_any_given(options: &[(&str, bool)]) -> Result<(), Invalid> {

@@ -1,8 +1,8 @@
 //! Checks the schedule of a task in a request, and converts it.
 
 use crate::form::callback::check_name;
-use crate::form::fixed_delay;
 use crate::form::range::{duration_within, integer_within};
+use crate::form::{fixed_delay, interval};
 use crate::task::{Bounds, CalendarUse, Dialect, Exclusion, Schedule};
 use xcron_schedule::{
     Cron, CronError, DayChoice, LocalClock, Rhythm, Seed, Series, Timetable, is_classic, split_timezone,
@@ -10,8 +10,7 @@ use xcron_schedule::{
 use xcron_types::instant::Written;
 use xcron_types::json::{Fault, Invalid, ScheduleTime, malformed, must_be};
 use xcron_types::limits::{
-    BUSINESS_DAYS_MAX, CRON_BYTES_MAX, EXCLUSIONS_MAX, INSTANT_MS_MAX, INTERVAL_MS_MIN, JITTER_MS_MAX, SCHEDULES_MAX,
-    TIMEZONE_BYTES_MAX,
+    BUSINESS_DAYS_MAX, CRON_BYTES_MAX, EXCLUSIONS_MAX, INSTANT_MS_MAX, JITTER_MS_MAX, SCHEDULES_MAX, TIMEZONE_BYTES_MAX,
 };
 use xcron_types::v1 as api;
 use xcron_types::v1::OnHoliday;
@@ -29,6 +28,7 @@ struct Reading<'r> {
     dialect: Dialect,
     /// `None` if the client has named none.
     zone: Option<&'r str>,
+    start: Option<ScheduleTime>,
     now_ms: u64,
 }
 
@@ -41,6 +41,7 @@ pub fn from_spec(mut given: api::Schedule, now_ms: u64) -> Result<(Schedule, Bou
     let mut reading = Reading {
         dialect: given.dialect.unwrap_or_default().into(),
         zone: None,
+        start: given.start_at,
         now_ms,
     };
     let schedule = kind(&given, "schedule", reading)?.ok_or_else(|| {
@@ -142,14 +143,8 @@ fn kind(given: &api::Schedule, path: &str, outer: Reading<'_>) -> Result<Option<
     if let Some(after_ms) = duration_within(format_args!("{path}.after"), *after, 0..=INTERVAL_MS_MAX)? {
         return Ok(Some(Schedule::After { after_ms }));
     }
-    if let Some(interval_ms) = duration_within(format_args!("{path}.every"), *every, INTERVAL_MS_MIN..=INTERVAL_MS_MAX)?
-    {
-        let anchor_ms = if given.fixed_delay == Some(true) {
-            Some(Series::FLOATING_ANCHOR)
-        } else {
-            instant_ms(*anchor, path, "anchor", reading.zone)?
-        };
-        return Ok(Some(Schedule::Every { interval_ms, anchor_ms }));
+    if let Some(every) = *every {
+        return interval::read(every, given, path, reading.zone, reading.start).map(Some);
     }
     if let Some(line) = cron {
         let (expression, timezone) = cron_at(path, line, reading, false)?;
@@ -166,12 +161,17 @@ fn kind(given: &api::Schedule, path: &str, outer: Reading<'_>) -> Result<Option<
     Ok(Some(at_ms.map_or(Schedule::Manual, |at_ms| Schedule::Once { at_ms })))
 }
 
-fn clock(zone: &str, path: &str) -> Result<LocalClock, Invalid> {
+pub(super) fn clock(zone: &str, path: &str) -> Result<LocalClock, Invalid> {
     LocalClock::new(zone).map_err(|error| bad(format!("`{path}.timezone`: {error}")))
 }
 
 /// The field `name` of the object at `path`.
-fn instant_ms(given: Option<ScheduleTime>, path: &str, name: &str, zone: Option<&str>) -> Result<Option<u64>, Invalid> {
+pub(super) fn instant_ms(
+    given: Option<ScheduleTime>,
+    path: &str,
+    name: &str,
+    zone: Option<&str>,
+) -> Result<Option<u64>, Invalid> {
     match (given.map(|time| time.0), zone) {
         (None, _) => Ok(None),
         (Some(Written::Absolute(at_ms)), _) => Ok(Some(at_ms)),
@@ -309,7 +309,7 @@ fn is_in_seconds(schedule: &Schedule) -> bool {
         // An anchor is rounded down.
         Schedule::Every { interval_ms, .. } => is_whole(interval_ms),
         Schedule::Any(list) => list.iter().all(is_in_seconds),
-        Schedule::Cron { .. } | Schedule::After { .. } | Schedule::Manual => true,
+        Schedule::Cron { .. } | Schedule::EveryLocal { .. } | Schedule::After { .. } | Schedule::Manual => true,
     }
 }
 
@@ -349,7 +349,7 @@ fn cause_of_end(timetable: Option<&Timetable>, bounds: &Bounds, after_ms: u64) -
     }
 }
 
-fn bad(message: impl Into<String>) -> Invalid {
+pub(super) fn bad(message: impl Into<String>) -> Invalid {
     Invalid::new(Fault::BadSchedule, message)
 }
 
@@ -369,6 +369,7 @@ pub fn crontab(
     let reading = Reading {
         dialect: Dialect::Linux,
         zone: timezone,
+        start: None,
         now_ms,
     };
     let (_, timezone) = series(expression, names, reading)?;
@@ -390,6 +391,7 @@ fn series<'r>(expression: &str, names: &ScheduleNames<'_>, reading: Reading<'r>)
             dialect,
             zone: timezone,
             now_ms,
+            ..
         },
     ) = (names, reading);
     if expression.len() > CRON_BYTES_MAX {

@@ -9,7 +9,7 @@ use crate::form::schedule::{TIMEZONE_DEFAULT, named_zone};
 use xcron_schedule::{LocalClock, split_timezone};
 use xcron_types::instant::Written;
 use xcron_types::json::merge::merge;
-use xcron_types::json::{Invalid, Patch, ScheduleTime};
+use xcron_types::json::{Interval, Invalid, Patch, ScheduleTime};
 use xcron_types::v1::{Schedule, SchedulePatch};
 
 const DAY_MS: u64 = 86_400_000;
@@ -23,6 +23,7 @@ pub(super) fn base_for(mut stored: Schedule, patch: &str) -> Schedule {
 
     let old_zone = named_zone(&stored).unwrap_or(TIMEZONE_DEFAULT).to_owned();
     if sets_zone(&patch) {
+        keep_local_time_of_interval(&mut stored, &old_zone, &patch);
         release_from_zone(&mut stored, &old_zone, &patch);
     }
     keep_zone(&mut stored, &patch, old_zone);
@@ -162,6 +163,23 @@ fn release_from_zone(stored: &mut Schedule, old_zone: &str, patch: &SchedulePatc
             // A date needs a named zone, even if that is the default one.
             exclusion.timezone = (patch.timezone == Patch::Reset).then(|| TIMEZONE_DEFAULT.to_owned());
         }
+    }
+}
+
+/// Turns the anchor of calendar days or months into a local time, so that 09:00 stays 09:00 in the patch's new zone.
+fn keep_local_time_of_interval(stored: &mut Schedule, old_zone: &str, patch: &SchedulePatch) {
+    let is_local = stored.timezone.is_some() && matches!(stored.every, Some(Interval::Days(_) | Interval::Months(_)));
+    let has_new_zone = patch.timezone.value().is_some_and(|zone| zone != old_zone);
+    if is_local
+        && has_new_zone
+        && let Some(anchor) = stored.anchor.and_then(ScheduleTime::timestamp)
+        && let Ok(clock) = LocalClock::new(old_zone)
+    {
+        let local = Some(ScheduleTime(Written::Local(clock.local_ms(anchor.as_millis()))));
+        if stored.start_at == stored.anchor {
+            stored.start_at = local;
+        }
+        stored.anchor = local;
     }
 }
 

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use crate::features::periods::form::period_fields;
 use crate::form::defaults::has_literal_placeholders;
 use crate::form::handling::{show_completion, show_success_if};
-use crate::form::retry;
+use crate::form::{interval, retry};
 use crate::task::PeriodRun;
 use crate::task::{
     BodyForm, Bounds, CalendarUse, Callback, Definition, Dialect, Exclusion, HIDDEN, HistoryLimit, Method, Misfire,
@@ -211,14 +211,16 @@ pub fn schedule_spec(stored: &Definition) -> api::Schedule {
         Schedule::After { after_ms } => api::Schedule::after(Duration::from_millis(*after_ms)),
         Schedule::Any(list) => {
             let mut any = api::Schedule::default();
-            any.any = Some(list.iter().map(entry).collect());
+            any.any = Some(list.iter().map(|one| entry(one, timezone.as_deref())).collect());
             any
         }
         Schedule::Manual => api::Schedule::manual(),
         delayed @ Schedule::Every { interval_ms, .. } if delayed.is_fixed_delay() => {
-            api::Schedule::fixed_delay(Duration::from_millis(*interval_ms))
+            let mut shown = api::Schedule::every(interval::show_exact(*interval_ms, None));
+            shown.fixed_delay = Some(true);
+            shown
         }
-        single => entry(single).into(),
+        single => entry(single, timezone.as_deref()).into(),
     };
 
     shown.start_at = start_ms.map(time);
@@ -251,7 +253,8 @@ fn calendar_rule(used: &CalendarUse) -> api::CalendarRule {
     shown
 }
 
-fn entry(schedule: &Schedule) -> api::ScheduleEntry {
+/// Shows one schedule, which may be part of a list. `outer_zone` is the `timezone` of the whole.
+fn entry(schedule: &Schedule, outer_zone: Option<&str>) -> api::ScheduleEntry {
     let mut entry = api::ScheduleEntry::default();
     match schedule {
         Schedule::Cron { expression, timezone } => {
@@ -259,8 +262,17 @@ fn entry(schedule: &Schedule) -> api::ScheduleEntry {
         }
         Schedule::Once { at_ms } => entry.at = Some(time(*at_ms)),
         Schedule::Every { interval_ms, anchor_ms } => {
-            entry.every = Some(Duration::from_millis(*interval_ms));
+            entry.every = Some(interval::show_exact(*interval_ms, outer_zone));
             entry.anchor = anchor_ms.map(time);
+        }
+        Schedule::EveryLocal {
+            step,
+            anchor_ms,
+            timezone,
+        } => {
+            entry.every = Some(interval::show_step(*step));
+            entry.anchor = anchor_ms.map(time);
+            entry.timezone = timezone.as_deref().map(str::to_owned);
         }
         // Never in a list.
         Schedule::After { .. } | Schedule::Any(_) | Schedule::Manual => {}

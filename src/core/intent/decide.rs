@@ -9,6 +9,7 @@ use std::convert::Infallible;
 
 use crate::apply::View;
 use crate::features::calendars::waits_for_calendar;
+use crate::form::interval::for_previous_release;
 use crate::form::read;
 use crate::form::schedule::{ScheduleError, find_first_due};
 use crate::history::is_upgraded;
@@ -302,13 +303,16 @@ impl<V: View> Decider<'_, V> {
             .into_owned())
     }
 
-    /// Leaves out the callback's former origins while a replica may be unable to read them.
+    /// Leaves out or refuses what a replica of the previous release could not read, until the upgrade is complete.
     fn readable_by_all<'d>(
         &self,
         mut definition: Cow<'d, Definition>,
     ) -> Result<Cow<'d, Definition>, Undecided<V::Error>> {
         if !definition.callback.moved_from().is_empty() && !is_upgraded(self.view).map_err(Undecided::View)? {
             definition.to_mut().callback.set_moved_from(Vec::new());
+        }
+        if definition.schedule.has_local_interval() && !is_upgraded(self.view).map_err(Undecided::View)? {
+            for_previous_release(&mut definition.to_mut().schedule).map_err(Rejection::Invalid)?;
         }
         Ok(definition)
     }
@@ -414,7 +418,7 @@ impl<V: View> Decider<'_, V> {
             Schedule::Once { at_ms } => return Ok(at_ms),
             Schedule::After { after_ms } => return Ok(self.at.now_ms.saturating_add(after_ms)),
             Schedule::Manual => return Ok(TaskState::NO_DUE),
-            Schedule::Cron { .. } | Schedule::Every { .. } | Schedule::Any(_) => {}
+            Schedule::Cron { .. } | Schedule::Every { .. } | Schedule::EveryLocal { .. } | Schedule::Any(_) => {}
         }
         let definition = self.attach_calendar(definition)?;
         let timetable = definition.timetable(self.seed(), created_ms);

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 
 use crate::task::{Exclusion, Schedule};
+use xcron_schedule::Step;
 
 /// One schedule. Of a list it is the first; the others are a section of the task.
 #[derive(Clone, Serialize, Deserialize)]
@@ -24,6 +25,17 @@ pub(super) enum ScheduleV1<'a> {
         anchor_ms: Option<u64>,
     },
     Manual,
+    EveryLocal {
+        step: StepV1,
+        anchor_ms: Option<u64>,
+        timezone: Option<Cow<'a, str>>,
+    },
+}
+
+#[derive(Clone, Copy, Serialize, Deserialize)]
+pub(super) enum StepV1 {
+    Days(u32),
+    Months(u32),
 }
 
 #[derive(Serialize, Deserialize)]
@@ -67,6 +79,18 @@ impl<'a> From<&'a Schedule> for ScheduleV1<'a> {
                 interval_ms: *interval_ms,
                 anchor_ms: *anchor_ms,
             },
+            Schedule::EveryLocal {
+                step,
+                anchor_ms,
+                timezone,
+            } => Self::EveryLocal {
+                step: match *step {
+                    Step::Days(days) => StepV1::Days(days),
+                    Step::Months(months) => StepV1::Months(months),
+                },
+                anchor_ms: *anchor_ms,
+                timezone: timezone.as_deref().map(Cow::Borrowed),
+            },
             Schedule::Manual => Self::Manual,
             Schedule::Any(list) => list.first().expect("a list has a schedule").into(),
         }
@@ -84,6 +108,18 @@ impl From<ScheduleV1<'_>> for Schedule {
             ScheduleV1::Manual => Self::Manual,
             ScheduleV1::After { after_ms } => Self::After { after_ms },
             ScheduleV1::Every { interval_ms, anchor_ms } => Self::Every { interval_ms, anchor_ms },
+            ScheduleV1::EveryLocal {
+                step,
+                anchor_ms,
+                timezone,
+            } => Self::EveryLocal {
+                step: match step {
+                    StepV1::Days(days) => Step::Days(days),
+                    StepV1::Months(months) => Step::Months(months),
+                },
+                anchor_ms,
+                timezone: timezone.map(Into::into),
+            },
         }
     }
 }
@@ -111,6 +147,27 @@ impl From<ExclusionV1<'_>> for Exclusion {
                 timezone: timezone.into_owned(),
             },
             ExclusionV1::Span { from_ms, end_ms } => Self::Span { from_ms, end_ms },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_bytes_of_a_local_interval_are_frozen() {
+        for (step, ordinal) in [(Step::Days(14), 0), (Step::Months(14), 1)] {
+            let schedule = Schedule::EveryLocal {
+                step,
+                anchor_ms: Some(300),
+                timezone: Some("UTC".into()),
+            };
+            let bytes = postcard::to_allocvec(&ScheduleV1::from(&schedule)).expect("it encodes");
+            assert_eq!(bytes, [5, ordinal, 14, 1, 0xac, 2, 1, 3, b'U', b'T', b'C']);
+
+            let read: ScheduleV1<'_> = postcard::from_bytes(&bytes).expect("it decodes");
+            assert_eq!(Schedule::from(read), schedule);
         }
     }
 }

@@ -11,7 +11,8 @@ use crate::task::history::HistoryLimit;
 use crate::task::outset::InitialState;
 use crate::task::policy::Misfire;
 use xcron_schedule::{
-    Business, Calendar, Cron, CronError, DayChoice, Excluded, Mixed, Rhythm, Seed, Series, Timetable, split_timezone,
+    Business, Calendar, Cron, CronError, DayChoice, Excluded, LocalInterval, Mixed, Rhythm, Seed, Series, Step,
+    Timetable, split_timezone,
 };
 use xcron_types::json::merge::canonical;
 use xcron_types::task::{Delivery, Dialect, Overlap};
@@ -124,6 +125,14 @@ pub enum Schedule {
         /// [`Series::FLOATING_ANCHOR`] makes the interval a fixed delay.
         anchor_ms: Option<u64>,
     },
+    /// Again and again, so many calendar days or months apart, at the local time of the anchor.
+    EveryLocal {
+        step: Step,
+        /// One of the due times, in milliseconds since the Unix epoch. `None`: they count from the creation of the task.
+        anchor_ms: Option<u64>,
+        /// IANA name of the zone. `None` means UTC.
+        timezone: Option<Box<str>>,
+    },
     /// Whenever one of these is due; none of them is `After` or `Any`. There is at least one.
     Any(Vec<Schedule>),
     /// Never: clients start its runs. It counts as periodic, because it has many.
@@ -141,6 +150,20 @@ impl Schedule {
             Self::Any(list) => list,
             single => std::slice::from_ref(single),
         }
+    }
+
+    pub(crate) fn entries_mut(&mut self) -> &mut [Self] {
+        match self {
+            Self::Any(list) => list,
+            single => std::slice::from_mut(single),
+        }
+    }
+
+    /// Whether it counts calendar days or months.
+    pub fn has_local_interval(&self) -> bool {
+        self.entries()
+            .iter()
+            .any(|entry| matches!(entry, Self::EveryLocal { .. }))
     }
 
     /// Its cron expressions, each with its field `timezone`.
@@ -178,7 +201,9 @@ impl Schedule {
     /// Whether an interval is anchored between two seconds.
     pub fn has_fractional_anchor(&self) -> bool {
         match self {
-            Self::Every { anchor_ms, .. } => anchor_ms.is_some_and(|anchor_ms| !anchor_ms.is_multiple_of(1_000)),
+            Self::Every { anchor_ms, .. } | Self::EveryLocal { anchor_ms, .. } => {
+                anchor_ms.is_some_and(|anchor_ms| !anchor_ms.is_multiple_of(1_000))
+            }
             Self::Any(list) => list.iter().any(Self::has_fractional_anchor),
             Self::Once { .. } | Self::Cron { .. } | Self::After { .. } | Self::Manual => false,
         }
@@ -197,8 +222,10 @@ impl Schedule {
         let is_mixed = self.is_mixed(bounds);
         let mut series = self.series(bounds.dialect, seed, created_ms)?;
         for one in series.iter_mut().filter(|_| is_mixed) {
-            if let Series::Every { anchor_ms, .. } = one {
-                *anchor_ms -= *anchor_ms % 1_000;
+            match one {
+                Series::Every { anchor_ms, .. } => *anchor_ms -= *anchor_ms % 1_000,
+                Series::Local(interval) => interval.round_down(),
+                Series::Cron(_) | Series::Once { .. } => {}
             }
         }
         let rhythm = match (&bounds.calendar, series.len()) {
@@ -220,7 +247,7 @@ impl Schedule {
         }))
     }
 
-    fn series(&self, dialect: Dialect, seed: Seed, created_ms: u64) -> Result<Vec<Series>, CronError> {
+    pub(crate) fn series(&self, dialect: Dialect, seed: Seed, created_ms: u64) -> Result<Vec<Series>, CronError> {
         let only = match self {
             Self::After { .. } | Self::Manual => return Ok(Vec::new()),
             Self::Any(list) => {
@@ -233,6 +260,14 @@ impl Schedule {
                 interval_ms: (*interval_ms).max(1),
                 anchor_ms: anchor_ms.unwrap_or(created_ms),
             },
+            Self::EveryLocal {
+                step,
+                anchor_ms,
+                timezone,
+            } => {
+                let zone = timezone.as_deref().unwrap_or("UTC");
+                Series::Local(LocalInterval::new(*step, anchor_ms.unwrap_or(created_ms), zone)?)
+            }
         };
         Ok(vec![only])
     }

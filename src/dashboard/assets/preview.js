@@ -3,7 +3,7 @@
 import { load, replace } from "./parts.js";
 
 const PAUSE_MS = 250;
-const NAMES = `kind cron every fixed_delay at after any timezone calendar on_holiday jitter dialect business_day anchor start_at end_at max_runs
+const NAMES = `kind cron every every_from fixed_delay at after any timezone calendar on_holiday jitter dialect business_day anchor start_at end_at max_runs
   exclude id`.split(/\s+/);
 const form = document.getElementById("edit");
 const { timezone } = form.elements;

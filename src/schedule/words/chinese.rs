@@ -6,7 +6,7 @@ use crate::line::{DayRule, Fields};
 use crate::words::{FULL_MINUTE, TIMES_NAMED_MAX, clock, even_step, is_full, monday_first, numbers, runs};
 
 const DAILY: &str = "每天";
-const WEEKDAYS: [&str; 7] = ["周一", "周二", "周三", "周四", "周五", "周六", "周日"];
+pub(super) const WEEKDAYS: [&str; 7] = ["周一", "周二", "周三", "周四", "周五", "周六", "周日"];
 
 pub(super) fn describe(fields: &Fields, zone: &str) -> String {
     let months = if fields.month.bits == Field::Month.full() {

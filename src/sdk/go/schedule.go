@@ -1,6 +1,7 @@
 package xcron
 
 import (
+	"encoding/json"
 	"fmt"
 	"strconv"
 	"strings"
@@ -44,7 +45,7 @@ func (d *Duration) UnmarshalText(text []byte) error {
 	return err
 }
 
-// Schedule says when a task is due. Start from [After], [At], [Cron], [Every] or [FixedDelay].
+// Schedule says when a task is due. Start from [After], [At], [Cron], [Every], [EveryLocal] or [FixedDelay].
 // Times are strings, because the API also accepts local times in Timezone.
 type Schedule struct {
 	After      *Duration `json:"after,omitzero"`
@@ -64,6 +65,54 @@ type Schedule struct {
 	Jitter   Duration `json:"jitter,omitzero"`
 	Calendar Object   `json:"calendar,omitzero"`
 	Exclude  []Object `json:"exclude,omitzero"`
+
+	// EveryLocal is an interval of days, weeks or months, such as "2w" or "3mo", that keeps the local time of StartAt.
+	// It takes the place of Every. A task that is read has it only for months, and has its days in Every.
+	EveryLocal string `json:"-"`
+	// readDays is the value of Every that was read as calendar days, and is written back as such.
+	readDays Duration
+}
+
+// plainSchedule has the fields of a [Schedule] without its methods.
+type plainSchedule Schedule
+
+// wireSchedule is a [Schedule] with its interval as text.
+type wireSchedule struct {
+	plainSchedule
+	Every string `json:"every,omitzero"`
+}
+
+// MarshalJSON implements [json.Marshaler].
+func (s Schedule) MarshalJSON() ([]byte, error) {
+	wire := wireSchedule{plainSchedule: plainSchedule(s)}
+	switch {
+	case s.EveryLocal != "":
+		wire.Every = s.EveryLocal
+	case s.Every != 0 && s.Every == s.readDays:
+		wire.Every = fmt.Sprintf("%dd", time.Duration(s.Every)/(24*time.Hour))
+	case s.Every != 0:
+		wire.Every = fmt.Sprintf("%dms", s.Every.milliseconds())
+	}
+	return json.Marshal(wire)
+}
+
+// UnmarshalJSON implements [json.Unmarshaler].
+func (s *Schedule) UnmarshalJSON(data []byte) error {
+	var wire wireSchedule
+	if err := json.Unmarshal(data, &wire); err != nil {
+		return err
+	}
+	*s = Schedule(wire.plainSchedule)
+
+	if wire.Every == "" || strings.HasSuffix(wire.Every, "mo") {
+		s.EveryLocal = wire.Every
+		return nil
+	}
+	err := s.Every.UnmarshalText([]byte(wire.Every))
+	if s.Timezone != "" && strings.HasSuffix(wire.Every, "d") {
+		s.readDays = s.Every
+	}
+	return err
 }
 
 // After is due once, after a delay on the node's clock. A negative delay counts as zero.
@@ -86,6 +135,12 @@ func Cron(expression, timezone string) Schedule {
 // Every is due at a fixed rate, however long the runs take.
 func Every(interval time.Duration) Schedule {
 	return Schedule{Every: Duration(interval)}
+}
+
+// EveryLocal is due every so many days, weeks or months, such as "2w" or "3mo", at the local time of its start, such
+// as "2100-01-08 09:00".
+func EveryLocal(interval, start, timezone string) Schedule {
+	return Schedule{EveryLocal: interval, StartAt: start, Timezone: timezone}
 }
 
 // FixedDelay waits for the delay between the end of one run and the start of the next.

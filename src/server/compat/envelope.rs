@@ -120,7 +120,7 @@ impl<'a> OriginalTask<'a> {
                 let is_plain = timezone == TIMEZONE_DEFAULT && definition.bounds == Bounds::default();
                 (1, expression.clone(), is_plain)
             }
-            Schedule::Any(_) | Schedule::Manual => (1, String::new(), false),
+            Schedule::EveryLocal { .. } | Schedule::Any(_) | Schedule::Manual => (1, String::new(), false),
             // In the units of Go, which has no days.
             Schedule::Every { interval_ms, .. } if interval_ms.is_multiple_of(1_000) => {
                 (1, format!("@every {}s", interval_ms / 1_000), false)

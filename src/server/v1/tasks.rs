@@ -15,7 +15,7 @@ use crate::http::{
     ApiError, Conditions, Context, DEFINITIONS, IdempotencyKey, IfMatch, Incoming, Input, Json, JsonBytes, Operation,
     Query, QueryFirst, READS, Routes, Signature, TaskInPath, Upserted, WRITES, WithEtag,
 };
-use crate::v1::defaults::complete;
+use crate::v1::defaults::{complete, fit_to_oldest_node};
 use crate::v1::replacement::Replacement;
 use crate::v1::writes::{
     bind_key_to_request, error_wording, error_wording_with_advice, id_from_key, location, patched_schedule_notes,
@@ -105,6 +105,8 @@ async fn create(
     if let Some(defaults) = defaults {
         complete(&api, timeout, stable_id.as_ref(), &mut definition, defaults).await?;
     }
+    // The copy of a stored task has no defaults to complete.
+    fit_to_oldest_node(&api, &mut definition)?;
     checks
         .check(&api, timeout, stable_id.as_ref(), &definition.callback)
         .await?;
@@ -304,6 +306,11 @@ async fn patch_for_any_leader(
     }
 
     let stored = call::show(api, timeout, id.clone(), Consistency::Linearizable, "id").await?;
+    // The leader reports an invalid patch.
+    if let Ok((mut patched, _)) = read::patched(&stored.task.definition, &patch, api.clock.wall_ms()) {
+        fit_to_oldest_node(api, &mut patched)?;
+    }
+
     let patch = schedule_patch::spelled_out(&show::schedule_spec(&stored.task.definition), &patch);
     let condition = match condition {
         Condition::None => Condition::Revision(stored.state.revision),

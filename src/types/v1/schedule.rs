@@ -1,6 +1,6 @@
 //! When a task runs.
 
-use crate::json::{Duration, Patch, ScheduleTime, Timestamp, schedule_time};
+use crate::json::{Duration, Interval, Patch, ScheduleTime, Timestamp, schedule_time};
 use crate::limits::{CRON_BYTES_MAX, EXCLUSIONS_MAX, SCHEDULES_MAX, TIMEZONE_BYTES_MAX};
 use crate::named_enum;
 use crate::v1::declare::{ID_PATTERN, object, setters};
@@ -22,8 +22,9 @@ object! {
         at: Option<ScheduleTime> => ScheduleTime,
         /// Run once, this long after the task is accepted.
         after: Option<Duration> => Duration,
-        /// The interval between runs, at least `1s`.
-        every: Option<Duration> => Duration,
+        /// The interval between runs, at least `1s`. Days, weeks and months (`1d`, `2w`, `3mo`) keep the local time in
+        /// `timezone`, whereas `24h` is elapsed time. Months need `start_at` or `anchor`.
+        every: Option<Interval> => Interval,
         /// Count `every` from the end of the previous run, instead of its due time.
         fixed_delay: Option<bool> => bool,
         /// A time that the runs of `every` are aligned to. Default: `start_at`, or else when the task was created. It is
@@ -80,8 +81,8 @@ impl Schedule {
         }
     }
 
-    /// Runs at a fixed interval.
-    pub fn every(interval: impl Into<Duration>) -> Self {
+    /// Runs at an interval: a duration, or calendar days or months.
+    pub fn every(interval: impl Into<Interval>) -> Self {
         Self {
             every: Some(interval.into()),
             ..Self::default()
@@ -92,7 +93,7 @@ impl Schedule {
     pub fn fixed_delay(delay: impl Into<Duration>) -> Self {
         Self {
             fixed_delay: Some(true),
-            ..Self::every(delay)
+            ..Self::every(Interval::Exact(delay.into()))
         }
     }
 
@@ -156,7 +157,7 @@ object! {
         #[serde(deserialize_with = "schedule_time")]
         at: Option<ScheduleTime>,
         /// The interval between runs.
-        every: Option<Duration>,
+        every: Option<Interval>,
         /// A time that the runs of `every` are aligned to. Default: the schedule's `start_at`, or else when the task was
         /// created.
         anchor: Option<ScheduleTime>,

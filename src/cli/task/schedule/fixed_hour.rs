@@ -48,7 +48,7 @@ fn has_fixed_hour(expression: &str, schedule: &Schedule) -> bool {
         Ok(Series::Cron(cron)) => cron.has_fixed_hour(),
         // The time in `at(...)` needs no zone if it has an offset.
         Ok(once @ Series::Once { .. }) => read_in("Etc/GMT-1").is_ok_and(|elsewhere| elsewhere != once),
-        Ok(Series::Every { .. }) | Err(_) => false,
+        Ok(Series::Every { .. } | Series::Local(_)) | Err(_) => false,
     }
 }
 

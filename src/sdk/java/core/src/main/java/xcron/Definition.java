@@ -26,6 +26,11 @@ public final class Definition {
         return schedule("every", interval);
     }
 
+    /** Runs at an interval such as "2w" or "3mo", which keeps the local time of {@code /schedule/start_at}. */
+    public static Definition every(String interval) {
+        return schedule("every", interval);
+    }
+
     /** Runs repeatedly. Each run is due {@code delay} after the previous run has ended. */
     public static Definition fixedDelay(Duration delay) {
         return every(delay).with("/schedule/fixed_delay", true);

@@ -13,6 +13,8 @@ record JobSchedule(String id, String cron, String fixedDelay, String every, Stri
     private static final Duration INTERVAL_MIN = Duration.ofSeconds(1);
     /** A bound that keeps the conversion to milliseconds from overflowing. */
     private static final Duration INTERVAL_MAX = Duration.ofDays(36_500);
+    /** An interval that the node counts in the calendar of the job's zone. */
+    private static final Pattern CALENDAR_INTERVAL = Pattern.compile("[1-9]\\d*(d|w|mo)");
     /** A cron expression that restricts only seconds and minutes. */
     private static final Pattern EVERY_HOUR = Pattern.compile("@hourly|(\\S+\\s+)?\\S+(\\s+[*?]){4}");
 
@@ -31,6 +33,9 @@ record JobSchedule(String id, String cron, String fixedDelay, String every, Stri
         }
 
         StartupChecks.checkSchedule(this, ZoneId.systemDefault());
+        if (CALENDAR_INTERVAL.matcher(every.strip()).matches()) {
+            return inZone(Definition.every(every.strip()));
+        }
         if (!every.isEmpty()) {
             return inZone(Definition.every(parseInterval("every", every)));
         }

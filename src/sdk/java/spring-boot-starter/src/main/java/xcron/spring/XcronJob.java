@@ -50,7 +50,10 @@ public @interface XcronJob {
      */
     String fixedDelay() default "";
 
-    /** The time between due times, like {@code @Scheduled}'s {@code fixedRate}. Write it as for {@link #fixedDelay}. */
+    /**
+     * The time between due times, like {@code @Scheduled}'s {@code fixedRate}. Write it as for {@link #fixedDelay}.
+     * "1d", "2w" and "3mo" keep the local time in {@link #zone}. Months need a {@code start_at} in the schedule.
+     */
     String every() default "";
 
     /** A time zone, such as "Asia/Shanghai". Default: UTC. On a JVM in another zone, fixed hours and days need it. */

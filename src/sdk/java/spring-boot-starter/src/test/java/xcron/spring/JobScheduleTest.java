@@ -31,6 +31,12 @@ class JobScheduleTest {
     }
 
     @Test
+    void weeksCountInTheCalendar() {
+        JsonNode schedule = stored(new JobSchedule("a", "", "", "2w", "Europe/Berlin", "", "", "{}"));
+        assertThat(schedule.path("every").asText()).isEqualTo("14d");
+    }
+
+    @Test
     void everyIsAFixedRate() {
         JsonNode schedule = stored(new JobSchedule("a", "", "", "5000", "", "", "", "{}"));
         assertThat(schedule.path("every").asText()).isEqualTo("5s");
