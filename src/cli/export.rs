@@ -13,6 +13,7 @@ use futures_util::TryStreamExt;
 use crate::backup::Point;
 use crate::complain;
 use crate::exit::{CliError, Exit, usage};
+use crate::export::marks::MarkedLines;
 use crate::online::Online;
 use xcron_core::directory::Directory;
 use xcron_core::export::{
@@ -26,6 +27,7 @@ use xcron_types::json::Timestamp;
 use xcron_types::text::escaped_json;
 
 mod deleted;
+mod marks;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -112,20 +114,24 @@ pub(super) fn run(mut args: Args) -> anyhow::Result<ExitCode> {
     let exported = match (args.data.take(), &args.backup) {
         (_, Some(location)) => {
             let (api, keys) = (args.online.api()?, args.header_key_file.as_deref());
-            runtime.block_on(deleted::write(
-                location,
-                &args.point,
-                keys,
-                api.requested_namespace(),
-                &mut out,
-            ))
+            MarkedLines::write_with(&mut out, |lines| {
+                runtime.block_on(deleted::write(
+                    location,
+                    &args.point,
+                    keys,
+                    api.requested_namespace(),
+                    lines,
+                ))
+            })
         }
-        (Some(data), _) => runtime.block_on(of_directory(data, &args, &mut out)),
+        (Some(data), _) => {
+            MarkedLines::write_with(&mut out, |lines| runtime.block_on(of_directory(data, &args, lines)))
+        }
         _ if args.form.is_some() => runtime.block_on(async {
             let api = args.online.api()?;
             super::apply::export::write(&api, args.owner.as_deref(), args.definitions_only, &mut out).await
         }),
-        _ => runtime.block_on(of_cluster(&args, &mut out)),
+        _ => MarkedLines::write_with(&mut out, |lines| runtime.block_on(of_cluster(&args, lines))),
     };
     let flushed = out.flush();
     // The reader may stop early, as `head` does.

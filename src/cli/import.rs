@@ -15,6 +15,7 @@ use anyhow::{Context, ensure};
 use foreign::Foreign;
 use futures_util::{StreamExt, stream};
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
+use lines::Incomplete;
 use parts::{Part, Parts};
 use requests::TaskResult;
 use serde_json::json;
@@ -76,7 +77,7 @@ pub(super) struct Args {
     /// Write nothing: check and count the input; with --from or --undelete, show what would become of each task
     #[arg(long)]
     dry_run: bool,
-    /// What to do with a one-shot or at-most-once run that has come due since the export, and so may have been sent: skip it [default], or run it now
+    /// Skip [default] or run the one-shots and at-most-once runs that have come due since the export, and so may have been sent
     #[arg(long, value_name = "WHAT", value_parser = ["skip", "run"], conflicts_with = "from")]
     overdue: Option<String>,
     /// Output of 'xcron export', or another scheduler's jobs (see --from) [default: standard input]
@@ -101,6 +102,7 @@ struct Tally {
     has_calendars: bool,
     /// The number of tasks whose unfinished runs the export has only counted, and the name of the first.
     with_only_counts: Option<(u64, String)>,
+    is_truncated: bool,
 }
 
 /// Runs the command.
@@ -158,6 +160,7 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
         "resources": { "imported": tally.limits, "rejected": tally.limits_refused },
     });
     args.format.result(&summary(&tally), &result)?;
+    ensure!(!tally.is_truncated, Incomplete::Truncated);
     Ok(
         if tally.taken + tally.past + tally.refused + tally.limits_refused == 0 {
             ExitCode::SUCCESS
@@ -232,7 +235,14 @@ async fn import(
     });
     let mut parts = std::pin::pin!(parts.buffered(PARTS_AT_ONCE));
     while let Some(imported) = parts.next().await {
-        let (part, flows, tasks) = imported?;
+        let (part, flows, tasks) = match imported {
+            // The quotas that were read are still imported.
+            Err(error) if error.downcast_ref() == Some(&Incomplete::Truncated) => {
+                tally.is_truncated = true;
+                break;
+            }
+            imported => imported?,
+        };
         for (name, outcome) in flows {
             count_limit(&mut tally, name, outcome);
         }
@@ -370,17 +380,17 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn empty_lines_are_skipped() {
-        let tally = import(b"\n  \n").await;
-        assert_eq!(tally.expect("nothing to do"), Tally::default());
+    async fn an_input_of_blank_lines_is_empty() {
+        let error = import(b"\n  \n").await.expect_err("no line");
+        assert_eq!(error.downcast_ref(), Some(&Incomplete::Empty));
     }
 
     #[tokio::test]
     async fn an_invalid_line_is_refused_with_its_number() {
         let error = import(b"{}\n").await.expect_err("no line");
         assert!(error.to_string().contains("line 1"), "{error:#}");
-        let later = LINE.replace("\"v\":1", "\"v\":2");
+        let later = LINE.replace("\"v\":1", "\"v\":3");
         let error = import(later.as_bytes()).await.expect_err("an unknown format");
-        assert!(error.to_string().contains("version 2"), "{error:#}");
+        assert!(error.to_string().contains("version 3"), "{error:#}");
     }
 }

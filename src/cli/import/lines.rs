@@ -1,10 +1,11 @@
-//! Reads the lines of an export, and checks their length and version.
+//! Reads the lines of an export, and checks their length, their version, and that none is missing at the end.
 
+use std::fmt;
 use std::io::{BufRead, Read};
 
 use anyhow::{Context, bail};
 
-use xcron_core::export::{LINE_BYTES_MAX, LINE_V1, LimitLine};
+use xcron_core::export::{LINE_BYTES_MAX, LINE_V1, LINE_V2, LimitLine};
 use xcron_types::text_file::{BYTE_ORDER_MARK, NotText};
 
 /// The top level of an exported record: its version, and the setting that it holds, if any. A task stays unparsed.
@@ -14,7 +15,31 @@ pub(super) struct Lines<R> {
     input: R,
     /// Number of the last line that was read.
     line_number: u64,
+    is_empty: bool,
+    /// The number of exports that have begun with the mark `first`, and have not ended with `last`. The input may be
+    /// several files in a row, and an export may have no marks.
+    unended_exports: u64,
 }
+
+/// The error at the end of an input that may lack tasks. All its lines are valid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Incomplete {
+    Empty,
+    Truncated,
+}
+
+impl fmt::Display for Incomplete {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Empty => "the input is empty: the export has failed, or had nothing to export",
+            Self::Truncated => {
+                "the export is truncated: its last line is missing, so it may lack tasks. Export again, and repeat the import"
+            }
+        })
+    }
+}
+
+impl std::error::Error for Incomplete {}
 
 pub(super) struct Line {
     pub(super) number: u64,
@@ -46,15 +71,22 @@ pub(super) fn invalid(number: u64) -> String {
 
 impl<R: BufRead> Lines<R> {
     pub(super) fn new(input: R) -> Self {
-        Self { input, line_number: 0 }
+        Self {
+            input,
+            line_number: 0,
+            is_empty: true,
+            unended_exports: 0,
+        }
     }
 
-    /// Reads the export's next JSON record, skipping blank lines. `None` at the end of the input.
+    /// Reads the export's next JSON record, skipping blank lines. `None` at the end of the input, unless that
+    /// is [`Incomplete`].
     pub(super) fn read(&mut self) -> anyhow::Result<Option<Line>> {
         let mut text = Vec::new();
         while text.trim_ascii().is_empty() {
             text.clear();
             if !self.append_line(&mut text)? {
+                self.check_end()?;
                 return Ok(None);
             }
         }
@@ -66,10 +98,27 @@ impl<R: BufRead> Lines<R> {
 
         // The envelope is the record's top level, which has its format version. Parsing may append lines to `text`.
         let envelope = self.parse_multiline_record(&mut text, number)?;
-        if envelope.v != LINE_V1 {
-            bail!("line {number} has version {}: this release reads {LINE_V1}", envelope.v);
+        if !(LINE_V1..=LINE_V2).contains(&envelope.v) {
+            bail!(
+                "line {number} has version {}: this release reads {LINE_V1} and {LINE_V2}",
+                envelope.v
+            );
         }
+
+        self.is_empty = false;
+        self.unended_exports += u64::from(envelope.first);
+        self.unended_exports = self.unended_exports.saturating_sub(envelope.last.into());
         Ok(Some(Line { number, text, envelope }))
+    }
+
+    fn check_end(&self) -> Result<(), Incomplete> {
+        if self.is_empty {
+            return Err(Incomplete::Empty);
+        }
+        if self.unended_exports > 0 {
+            return Err(Incomplete::Truncated);
+        }
+        Ok(())
     }
 
     /// Appends the next line of the input to `record`. Returns `false` at the end of the input.

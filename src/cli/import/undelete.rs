@@ -30,7 +30,7 @@ use futures_util::{StreamExt, stream};
 
 use crate::complain;
 use crate::exit::{CliError, Exit, usage};
-use crate::import::lines::{Lines, invalid};
+use crate::import::lines::{Incomplete, Lines, invalid};
 use crate::import::requests::send;
 use crate::online::Api;
 use crate::output::Format;
@@ -116,7 +116,13 @@ impl Undelete {
             ..Report::default()
         };
         while let Some(result) = results.next().await {
-            report.add(result?)?;
+            match result {
+                Err(error) if error.downcast_ref() == Some(&Incomplete::Truncated) => {
+                    report.finish()?;
+                    return Err(error);
+                }
+                result => report.add(result?)?,
+            }
         }
         report.finish()
     }

@@ -30,6 +30,11 @@ pub struct LimitLine {
     pub calendar: Option<NamedLine<CalendarDefinition>>,
     #[serde(rename = "move", skip_serializing_if = "Option::is_none")]
     pub moved: Option<MoveLine>,
+    /// Marks the first line that `xcron export` has written, of whatever kind. A line with `last` must then follow.
+    #[serde(default, skip_serializing)]
+    pub first: bool,
+    #[serde(default, skip_serializing)]
+    pub last: bool,
 }
 
 impl LimitLine {

@@ -2,6 +2,7 @@
 
 mod runs;
 mod same_work;
+mod truncated;
 
 use std::fs;
 
