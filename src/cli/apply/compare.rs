@@ -1,6 +1,7 @@
 //! Compares one item of the files with its stored version. The node validates and compares each task in a dry run, so
 //! the CLI need not duplicate the API's rules.
 
+mod alerts;
 mod dry_run;
 mod finished;
 mod resources;

@@ -12,6 +12,10 @@ use xcron_types::limits::{
     ALERT_CONDITION_MS_MAX, ALERT_DIGEST_MS_MAX, ALERT_DURATION_MS_MIN, RULE_CHANNELS_MAX, RULE_TASKS_MAX,
 };
 
+/// The refusal of a rule that newly asks for the cluster's problems, although none of its channels would get them.
+pub const NO_INCIDENT_CHANNEL: &str = "the cluster's problems are sent as incidents, which no channel of this rule gets: \
+                                       set `when.incidents` (--incidents), or remove `when.cluster`";
+
 const SECOND_MS: u64 = 1_000;
 const DEFAULT_DIGEST_MS: u64 = 60_000;
 
@@ -49,6 +53,23 @@ pub fn read_rule(given: AlertDefinition, now_ms: u64) -> Result<Rule, Invalid> {
         rule.when.is_fallback = when.fallback;
     }
     Ok(rule)
+}
+
+/// Refuses a replacement that adds a condition and omits `failed`, because its author rarely means to end failure alerts.
+pub fn refuse_condition_in_place_of_failures(rule: &Rule, old: &Conditions) -> Result<(), Invalid> {
+    let new = &rule.when;
+    let adds_condition = (new.skipped && !old.skipped)
+        || (new.late_ms.is_some() && old.late_ms.is_none())
+        || (new.running_longer_than_ms.is_some() && old.running_longer_than_ms.is_none())
+        || (new.no_success_for_ms.is_some() && old.no_success_for_ms.is_none());
+
+    if adds_condition && old.failed_after.is_some() && new.failed_after.is_none() {
+        return Err(malformed(
+            "this write adds a condition, but the rule would stop reporting failures: keep `when.failed`, or remove it \
+             in a write of its own",
+        ));
+    }
+    Ok(())
 }
 
 /// Validates `match.labels` by the same rules as a task's labels.

@@ -16,7 +16,8 @@ use xcron_core::directory::resource::Resource;
 use xcron_core::features::alerts::channel::{notification, without_reply};
 use xcron_core::features::alerts::coverage::has_incident_channel;
 use xcron_core::features::alerts::rows::KeptMessage;
-use xcron_core::features::alerts::rule::{Conditions, Rule, RuleOption};
+use xcron_core::features::alerts::rule::{Rule, RuleOption};
+use xcron_core::form::rule::{NO_INCIDENT_CHANNEL, refuse_condition_in_place_of_failures};
 use xcron_types::alerts::{Alert, AlertDefinition, AlertMessageList, ListedMessage};
 use xcron_types::id::DEFAULT;
 use xcron_types::json::{Invalid, Timestamp, malformed};
@@ -209,23 +210,6 @@ fn keep_cluster_excluded(rule: &mut Rule, old: &Rule) -> Result<(), Invalid> {
     Ok(())
 }
 
-/// Refuses a replacement that adds a condition and omits `failed`, because its author rarely means to end failure alerts.
-fn refuse_condition_in_place_of_failures(rule: &Rule, old: &Conditions) -> Result<(), Invalid> {
-    let new = &rule.when;
-    let adds_condition = (new.skipped && !old.skipped)
-        || (new.late_ms.is_some() && old.late_ms.is_none())
-        || (new.running_longer_than_ms.is_some() && old.running_longer_than_ms.is_none())
-        || (new.no_success_for_ms.is_some() && old.no_success_for_ms.is_none());
-
-    if adds_condition && old.failed_after.is_some() && new.failed_after.is_none() {
-        return Err(malformed(
-            "this write adds a condition, but the rule would stop reporting failures: keep `when.failed`, or remove it \
-             in a write of its own",
-        ));
-    }
-    Ok(())
-}
-
 /// Refuses a rule that newly asks for the cluster's problems, if none of its channels would get them.
 fn refuse_cluster_without_incidents(rule: &Rule, request: &ResourceRequest) -> Result<(), Invalid> {
     let directory = &request.directory;
@@ -238,10 +222,7 @@ fn refuse_cluster_without_incidents(rule: &Rule, request: &ResourceRequest) -> R
         (directory.channels_of(namespace)).any(|(name, _)| rule.channels.iter().any(|own| own == name));
 
     if has_known_channel && is_mute(rule) && !request.stored_resource::<Rule>().is_ok_and(is_mute) {
-        return Err(malformed(
-            "the cluster's problems are sent as incidents, which no channel of this rule gets: set `when.incidents` \
-             (--incidents), or remove `when.cluster`",
-        ));
+        return Err(malformed(NO_INCIDENT_CHANNEL));
     }
     Ok(())
 }

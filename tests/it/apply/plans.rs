@@ -63,7 +63,7 @@ fn random_file(random: &mut StdRng, new_calendar: &str) -> Value {
     );
     let rule = choose(
         random,
-        &json!({"name": ["r"], "channels": [["c"]], "when": [null, {"failed": {"after": 1}, "late": "5m"}], "digest": [null, "5m"]}),
+        &json!({"name": ["r"], "channels": [["c"]], "when": [null, {"late": "5m"}], "digest": [null, "5m"]}),
     );
     json!({"calendars": [{"name": new_calendar}], "flows": [flow], "channels": [channel], "alerts": [rule], "tasks": tasks})
 }
@@ -109,7 +109,17 @@ async fn whatever_an_apply_changes_its_plan_has_listed() {
         }
         let before = stored(&setup, &file).await;
 
-        file = random_file(&mut random, &format!("calendar-{round}"));
+        let new_file = random_file(&mut random, &format!("calendar-{round}"));
+        let drops_failures = file["alerts"][0]["when"].is_null() && !new_file["alerts"][0]["when"].is_null();
+        if drops_failures {
+            for command in ["plan", "apply --yes"] {
+                setup.ends(command, &new_file.to_string(), 2, "stop reporting failures");
+            }
+            assert_eq!(stored(&setup, &file).await, before);
+            continue;
+        }
+
+        file = new_file;
         let plan = setup.ends("plan --json", &file.to_string(), 0, "");
         let steps: Vec<Value> = plan
             .lines()
@@ -131,6 +141,37 @@ async fn whatever_an_apply_changes_its_plan_has_listed() {
             };
             assert!(is_listed, "{change:?} is not in {step}");
         }
+    }
+}
+
+#[test]
+fn a_rule_that_the_node_would_refuse_stops_the_apply_before_its_first_write() {
+    let setup = Setup::new();
+    let channels = "channels: [{name: c, kind: webhook, url: 'http://127.0.0.1:9/'}]";
+    setup.ends(
+        "apply --yes",
+        &format!("{channels}\nalerts: [{{name: r, channels: [c]}}]"),
+        0,
+        "applied",
+    );
+
+    for (when, cause) in [
+        ("{late: 5m}", "stop reporting failures"),
+        ("{cluster: true}", "no channel of this rule gets"),
+    ] {
+        let file =
+            format!("calendars: [{{name: new}}]\n{channels}\nalerts: [{{name: r, channels: [c], when: {when}}}]");
+        for command in ["plan", "apply --yes"] {
+            setup.ends(command, &file, 2, cause);
+        }
+        setup.types("calendar show new", 3, "");
+    }
+}
+
+#[test]
+fn a_file_without_its_flag_gets_a_hint() {
+    for command in ["plan", "apply"] {
+        crate::harness::command::ends(&format!("{command} jobs.yaml"), 2, "-f jobs.yaml");
     }
 }
 

@@ -57,10 +57,15 @@ impl Comparer<'_> {
         // Fetch the affected tasks' time zones, so that their runs are shown in local time.
         preview.runs.add_zones(self.client).await?;
 
-        let Some(response) = found(resource::get(self.client, kind.word, name).await)? else {
+        let response = found(resource::get(self.client, kind.word, name).await)?;
+        let stored = response.map(|json| resource::split(kind, json.as_str())).transpose()?;
+        if kind.word == "alert" {
+            let stored_definition = stored.as_ref().map(|(_, definition)| definition);
+            self.check_alert_rule(&preview.definition, stored_definition).await?;
+        }
+        let Some((metadata, stored_definition)) = stored else {
             return Ok(self.plan_create(preview));
         };
-        let (metadata, stored_definition) = resource::split(kind, response.as_str())?;
 
         // For an unknown flow, the API returns the definition `NO_LIMITS` instead of 404. Only a flow can have that
         // definition, so `kind` needs no check.
