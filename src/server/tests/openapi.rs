@@ -263,8 +263,6 @@ async fn send_examples(years_later: u64) {
                     ]
                     .contains(&path)
                     || (path == "/v1/calendars/{name}" && method != Method::PUT)
-                    // The example's id belongs to the task on which the other examples act.
-                    || (path == "/v1/tasks/{id}/import" && response.text.contains(r#""code":"id_taken""#))
 // Without a leader that bars its sends, no task is known to be unsent.
 || response.text.contains(r#""code":"already_sent""#);
                 assert!(

@@ -8,12 +8,13 @@ use serde::Deserialize;
 use crate::Shared;
 use crate::http::call::write;
 use crate::http::{
-    ApiError, Context, DEFINITIONS, Incoming, Input, Json, Operation, Query, Signature, TaskInPath, WRITES,
+    ApiError, Context, DEFINITIONS, Incoming, Input, Json, Operation, Path, PathParameter, Query, Signature, WRITES,
 };
 use crate::v1::tasks::checks::CallbackChecks;
 use crate::v1::writes::error_wording;
 use xcron_core::export::{ImportRequest, LINE_BYTES_MAX};
 use xcron_core::intent::Rejection;
+use xcron_types::id::{Namespace, TaskId};
 use xcron_types::json::RawJson;
 use xcron_types::problem::Code;
 use xcron_types::v1::{TaskRevision, TaskSpec};
@@ -56,6 +57,18 @@ pub(super) struct ImportQuery {
     run_overdue: Option<bool>,
 }
 
+/// The id in the path. Unlike that of other routes, its example names a task that does not exist yet.
+pub(super) struct NewId(TaskId);
+
+impl PathParameter for NewId {
+    const DESCRIPTION: &str = TaskId::DESCRIPTION;
+    const EXAMPLE: &str = "order-4711";
+
+    fn parse(text: String) -> Result<Self, ApiError> {
+        <TaskId as PathParameter>::parse(text).map(Self)
+    }
+}
+
 /// The body, which may be larger than a definition.
 pub(super) struct Line(Bytes);
 
@@ -72,11 +85,13 @@ impl Input for Line {
 pub(super) async fn import(
     State(api): Shared,
     Context { timeout, .. }: Context,
-    TaskInPath(id): TaskInPath,
+    Path(NewId(id)): Path<NewId>,
+    namespace: Namespace,
     Query(query): Query<ImportQuery>,
     checks: CallbackChecks,
     Line(line): Line,
 ) -> Result<Json<TaskRevision>, ApiError> {
+    let id = id.within(&namespace);
     let runs_overdue = query.run_overdue == Some(true);
     let request = ImportRequest::read(&line, &id, runs_overdue, api.clock.wall_ms())?;
     // The body can be large, so free it before waiting for the write.
