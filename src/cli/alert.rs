@@ -17,6 +17,7 @@ use xcron_types::common::{Label, Page};
 use xcron_types::json::Duration;
 use xcron_types::problem::Code;
 use xcron_types::tasks::Filter;
+use xcron_types::text::counted;
 use xcron_types::v1::TaskPage;
 
 pub(super) const EXAMPLES: &str = "\
@@ -391,7 +392,8 @@ async fn warn_of_unknown_tasks_or_labels(api: &Api, matches: AlertMatch) {
 fn warn_if_groups_use_old_rules(unconfirmed_groups: &[u16]) {
     if let count @ 1.. = unconfirmed_groups.len() {
         complain(&format!(
-            "warning: the change is stored, but {count} groups use the old rules until they have a leader; see 'xcron cluster status'"
+            "warning: the change is stored, but the old rules still apply in {} without a leader; see 'xcron cluster status'",
+            counted(count as u64, "group")
         ));
     }
 }

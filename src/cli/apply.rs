@@ -62,6 +62,9 @@ struct Sources {
     /// A YAML, TOML or JSON file, or '-' for YAML on standard input; can be repeated
     #[arg(short = 'f', long = "file", value_name = "FILE")]
     files: Vec<PathBuf>,
+    // Accepted only so that the error can name the missing flag.
+    #[arg(hide = true)]
+    files_without_flag: Vec<PathBuf>,
     /// Name that marks the items as belonging to these files, such as that of their repository
     #[arg(long, value_name = "NAME", value_parser = |name: &str| TaskId::parse(name).map(|_| name.to_owned()))]
     owner: Option<String>,
@@ -183,6 +186,12 @@ impl Sources {
     /// Reads the files, and plans the changes that make the cluster match them. Prints the target and the plan's notes
     /// to stderr. Also returns a client for the target namespace.
     async fn plan(&self) -> anyhow::Result<(Client, Plan)> {
+        if let Some(file) = self.files_without_flag.first() {
+            return Err(usage(format!(
+                "each file needs the flag -f, as in: -f {}",
+                file.display()
+            )));
+        }
         if self.files.is_empty() {
             return Err(usage("pass a file with -f; 'xcron export --as yaml' writes one"));
         }

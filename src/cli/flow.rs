@@ -38,7 +38,7 @@ pub(super) enum Command {
     },
     /// Set some of a flow's limits, and keep the others
     Set(Change),
-    /// The same as 'set'
+    /// Change some of a flow's limits, as 'set' does
     Update(Change),
     /// Pause a flow, or all calls of a target; due runs wait until it is resumed
     Pause {

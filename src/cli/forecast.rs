@@ -68,9 +68,9 @@ fn text(forecast: &Forecast, width: usize) -> String {
         lines.extend(forecast.bursts.iter().map(|burst| format!("  {}", burst.text)));
     }
     if !forecast.incomplete.is_empty() {
-        let groups = forecast.incomplete.len();
+        let groups = counted(forecast.incomplete.len() as u64, "group");
         lines.push(format!(
-            "incomplete result: {groups} groups did not respond; 'xcron cluster status' shows what is wrong"
+            "incomplete result: {groups} did not respond; 'xcron cluster status' shows what is wrong"
         ));
     }
     lines.join("\n") + "\n"

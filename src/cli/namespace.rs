@@ -31,13 +31,13 @@ pub(super) enum Command {
     },
     /// Set some limits of a namespace's quota, and keep the others
     Set(NamedChange),
-    /// The same as 'set'
+    /// Change some limits of a namespace's quota, as 'set' does
     Update(NamedChange),
     /// Show the default quota
     ShowDefault,
     /// Set some of the limits for namespaces that do not set their own, and keep the others
     SetDefault(Change),
-    /// The same as 'set-default'
+    /// Change some limits of the default quota, as 'set-default' does
     UpdateDefault(Change),
 }
 

@@ -14,6 +14,7 @@ use xcron_core::export::GroupSet;
 use xcron_server::config::Config;
 use xcron_server::node::{Offline, Survey};
 use xcron_types::id::GroupId;
+use xcron_types::text::counted;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -141,7 +142,7 @@ fn summary(survey: &Survey) -> String {
         ),
         (
             learns > 0,
-            format!("in {learns} groups this node was a non-voting replica: more may be missing there"),
+            format!("in {} this node was a non-voting replica: more may be missing there", counted(learns as u64, "group")),
         ),
         (
             survey.is_superseded,
@@ -167,7 +168,10 @@ fn lacks(survey: &Survey) -> String {
     }
     let mut lines = vec![String::new()];
     if !missing.is_empty() {
-        lines.push(format!("MISSING: all tasks of {} groups ({missing}).", missing.len()));
+        lines.push(format!(
+            "MISSING: all tasks of {} ({missing}).",
+            counted(missing.len() as u64, "group")
+        ));
     }
     if !has_directory {
         lines.push(

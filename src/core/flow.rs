@@ -137,7 +137,11 @@ impl FlowLimits {
                 format!(" ({note})")
             };
             let at = rfc3339_ms(*at_ms);
-            let told = language.t("Its flow {} has been paused since {}{}: no callbacks start until it is resumed.");
+            let told = if name.contains("://") {
+                language.t("Its target {} has been paused since {}{}: no callbacks start until it is resumed.")
+            } else {
+                language.t("Its flow {} has been paused since {}{}: no callbacks start until it is resumed.")
+            };
             return told.with(name).with(at).with(note).into();
         }
         let rate = self.pace.rate.map(|rate| language.t("begin at most {}").with(rate));

@@ -10,6 +10,7 @@ mod relative_times;
 mod stories;
 mod tasks;
 mod terminal;
+mod wording;
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;

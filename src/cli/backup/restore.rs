@@ -24,6 +24,7 @@ use xcron_types::backup::RestoreRequest;
 use xcron_types::cluster::ClusterFounded;
 use xcron_types::id::GroupCount;
 use xcron_types::problem::Code;
+use xcron_types::text::counted;
 
 const RESTORED: &str = "\
 The directory has the same digest, and is the only node of a new cluster.
@@ -123,7 +124,11 @@ impl Restore {
         } else {
             next.concat()
         };
-        format!("restored into {} groups: {}\n{next}", groups.get(), backup.manifest)
+        format!(
+            "restored into {}: {}\n{next}",
+            counted(groups.get().into(), "group"),
+            backup.manifest
+        )
     }
 
     /// Restores the backup at `location` into the empty data directory `data`, and prints the result.

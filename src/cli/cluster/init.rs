@@ -116,6 +116,7 @@ fn progress(status: &ClusterStatus) -> (String, bool) {
             "no other nodes yet: tasks have one replica until more join".to_owned(),
             true,
         ),
+        (_, 0) if all == 1 => (format!("the group is replicated across {nodes} nodes"), true),
         (_, 0) => (format!("all {all} groups are replicated across {nodes} nodes"), true),
         (_, missing) => {
             // The directory may be missing as well.

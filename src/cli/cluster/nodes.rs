@@ -4,7 +4,6 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use crate::cluster::tables::count_or_unknown;
 use crate::complain;
 use crate::exit::{CliError, Exit};
 use crate::online::Api;
@@ -13,6 +12,7 @@ use xcron_client::Client;
 use xcron_cluster::admin::zone_warning_for_drain;
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_types::cluster::ClusterStatus;
+use xcron_types::text::counted;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// `remove --wait` gives up after this many consecutive polls that cannot count the node's replicas.
@@ -172,8 +172,12 @@ async fn wait_until_left(client: &Client, show: Show, id: &str) -> anyhow::Resul
         is_empty = replicas == Some(0);
         seen_draining_at = clock.monotonic();
 
-        let replicas = count_or_unknown(replicas);
-        let line = format!("node {id} is draining: leads {led_groups} groups, holds {replicas} replicas\n");
+        let led_groups = counted(led_groups as u64, "group");
+        let replicas = match replicas {
+            Some(count) => counted(count as u64, "replica"),
+            None => "an unknown number of replicas".to_owned(),
+        };
+        let line = format!("node {id} is draining: leads {led_groups}, holds {replicas}\n");
         if line != printed_line {
             show.text(&line)?;
             printed_line = line;

@@ -158,6 +158,9 @@ pub(super) fn moves_table(status: &ClusterStatus, is_wide: bool) -> String {
         .iter()
         .filter_map(|group| pending_move(status, group))
         .collect();
+    if moves.is_empty() && groups == 1 {
+        return "no pending moves: the group is in place\n".to_owned();
+    }
     if moves.is_empty() {
         return format!("no pending moves: all {groups} groups are in place\n");
     }
@@ -191,7 +194,7 @@ fn pending_move(status: &ClusterStatus, group: &GroupStatus) -> Option<Move> {
     })
 }
 
-pub(super) fn count_or_unknown(known: Option<usize>) -> String {
+fn count_or_unknown(known: Option<usize>) -> String {
     known.map_or("unknown".to_owned(), |count| count.to_string())
 }
 

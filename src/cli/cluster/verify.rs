@@ -7,6 +7,7 @@ use crate::online::Api;
 use crate::output::Show;
 use crate::print;
 use xcron_types::cluster::{ReplicaResult, Verification, VerifyQuery};
+use xcron_types::text::counted;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Number of extra polls when the only unverified Raft groups are those without a leader, to give their elections time
@@ -82,8 +83,8 @@ fn format_report(verification: &Verification) -> String {
         format!("replicas that failed verification: {}", faults.len())
     } else if verification.intact == verification.groups {
         // One group is the directory, which holds the cluster's settings instead of tasks.
-        let task_groups = verification.groups - 1;
-        format!("all replicas are intact ({task_groups} groups and the directory)")
+        let task_groups = counted(verification.groups as u64 - 1, "group");
+        format!("all replicas are intact ({task_groups} and the directory)")
     } else {
         "no damage found, but the verification is incomplete".to_owned()
     };

@@ -13,6 +13,7 @@ use xcron_client::Request;
 use xcron_types::common::Page;
 use xcron_types::json::JsonMembers;
 use xcron_types::limits::LIST_TASKS_MAX;
+use xcron_types::text::counted;
 
 /// The items fetched from a paginated list, and whether any are missing.
 pub(crate) struct Items<T> {
@@ -106,7 +107,10 @@ pub(crate) fn require_all_groups(missing: usize) -> anyhow::Result<()> {
     }
     let error = CliError::new(
         Exit::Unavailable,
-        format!("incomplete result: {missing} groups did not respond"),
+        format!(
+            "incomplete result: {} did not respond",
+            counted(missing as u64, "group")
+        ),
     );
     Err(error.next("'xcron cluster status' shows what is wrong").into())
 }

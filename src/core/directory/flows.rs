@@ -63,7 +63,11 @@ impl Directory {
             return Some(self.flows.get(key)?.in_words(name, language));
         };
 
-        let told = language.t("Its flow {} is paused until {}: no callbacks start before then.");
+        let told = if name.contains("://") {
+            language.t("Its target {} is paused until {}: no callbacks start before then.")
+        } else {
+            language.t("Its flow {} is paused until {}: no callbacks start before then.")
+        };
         Some(told.with(name).with(rfc3339_ms(until_ms)).into())
     }
 }

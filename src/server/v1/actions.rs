@@ -8,7 +8,7 @@ use schemars::JsonSchema;
 use serde::de::DeserializeOwned;
 
 use crate::auth::audit::Change;
-use crate::http::call::{random_key, write};
+use crate::http::call::{random_key, read_if_exists, write};
 use crate::http::error::ErrorWording;
 use crate::http::output::WithExtension;
 use crate::http::{
@@ -20,6 +20,7 @@ use crate::v1::writes::{RETRY_NEEDS_KEY, bind_key_to_request, check_note, error_
 use crate::{ApiState, Shared};
 use xcron_core::features::periods::notes;
 use xcron_core::intent::{Condition, Intent, When, Written};
+use xcron_core::task::{LiveFire, Phase, TaskState};
 use xcron_types::id::TaskId;
 use xcron_types::imports::TaskPosition;
 use xcron_types::json::{self, Invalid, Timestamp, malformed};
@@ -200,13 +201,37 @@ async fn touch(State(api): Shared, Action(action, request): Action<TouchRequest,
     let wording = error_wording_for_time_field("rescheduled", "at");
     // This name is only hashed into the idempotency key, to tell this action from others.
     let action_name = "touched";
-    let id = action.task.id().to_owned();
-    let written = action.write(&api, action_name, Intent::Touch(when), wording).await?;
+    let task = action.task.clone();
+    let timeout = action.timeout;
+    let written = match action.write(&api, action_name, Intent::Touch(when), wording).await {
+        Err(error) if error.code == Code::Finished => {
+            return Err(Box::pin(reword_if_sent(&api, timeout, &task, error)).await);
+        }
+        written => written?,
+    };
 
-    let mut response = TaskRevision::new(id, written.revision);
+    let mut response = TaskRevision::new(task.id().to_owned(), written.revision);
     // A callback can contain the run's date, as `{{due}}`. A move to another day may then repeat or skip a date.
     response.notes.extend(warning_if_touch_changed_date(written));
     Ok(WithEtag(response.revision, Json(response)))
+}
+
+/// Names the cause if a touch has found no run to move because the task is a one-shot that was sent.
+async fn reword_if_sent(api: &ApiState, timeout: Option<Duration>, id: &TaskId, mut error: ApiError) -> ApiError {
+    if let Ok(Some(view)) = read_if_exists(api, timeout, id).await
+        && !view.task.definition.schedule.is_periodic()
+        && has_sent_run(&view.state)
+    {
+        error.message = "the timer was already sent, so it cannot be postponed: to send it again as a new run, update \
+                         its time with `restart=true` (--restart)"
+            .to_owned();
+    }
+    error
+}
+
+fn has_sent_run(state: &TaskState) -> bool {
+    let is_sent = |run: &LiveFire| run.is_running() || matches!(run.phase, Phase::Retrying { is_sent: true, .. });
+    state.counts.delivered > 0 || state.outcomes.iter().any(|outcome| outcome.is_sent) || state.live.iter().any(is_sent)
 }
 
 /// Warns if a touch has changed the date that the run's callback will contain through the placeholder `{{due}}`.

@@ -190,7 +190,12 @@ impl UnfinishedWork {
             Cause::Paused => ("paused", "the task is paused".into(), task_command("task resume")),
             Cause::FlowPaused(flow) => (
                 "flow_paused",
-                "the task's flow is paused".into(),
+                if flow.contains("://") {
+                    "the task's target is paused"
+                } else {
+                    "the task's flow is paused"
+                }
+                .into(),
                 command(namespace, "flow resume", flow, ""),
             ),
             Cause::Held => (
