@@ -199,6 +199,11 @@ pub trait Tasks: Send + Sync + 'static {
         Some(false)
     }
 
+    /// Whether this node's replica lacks a task, but does not lead, and so may not have applied its create yet.
+    fn may_lag_behind_create(&self, _id: &TaskId) -> bool {
+        false
+    }
+
     /// The state of a deleted task that has left a ledger.
     fn deleted_with_ledger(&self, _id: TaskId) -> BoxFuture<'_, CallResult<Option<TaskState>>> {
         Box::pin(std::future::ready(Ok(None)))

@@ -68,6 +68,18 @@ async fn every_node_lists_the_changes_of_all_and_names_a_missing_one() {
     let listed = eventually("all respond", async || changed_tasks(&mut cluster.client(1)).await).await;
     assert_eq!(listed, ["a", "b", "c"]);
 
+    // A follower may get an edit before it has applied the create.
+    for round in 0..6 {
+        let id = format!("new-{round}");
+        put(&mut cluster.client(round % 3), &id).await;
+        let mut other = cluster.client((round + 1) % 3);
+        let paused = other.request(Method::POST, &format!("/v1/tasks/{id}/pause"), "").await;
+        assert_eq!(paused.expect("it responds").status, StatusCode::OK);
+
+        let log = page(&mut other, &format!("task={id}&search=pause")).await;
+        assert_eq!(log["entries"][0]["action"], "pause", "{log}");
+    }
+
     cluster.kill(2);
     let command = format!("audit --search /v1/tasks/a --api http://{}", cluster.apis()[0]);
     let (code, output, errors) = xcron(&command, &[]);

@@ -1,6 +1,6 @@
 //! `xcron task update`: sends the given flags as a merge patch.
 
-use crate::exit::{CliError, Exit, usage};
+use crate::exit::{CliError, Exit, is_unknown_parameter, usage};
 use crate::online::Api;
 use crate::output::Show;
 use crate::task::definition::{DefinitionFlags, Reset};
@@ -157,11 +157,6 @@ impl PendingUpdate<'_> {
         written::report_notes(&response.body);
         Ok(())
     }
-}
-
-fn is_unknown_parameter(error: &anyhow::Error) -> bool {
-    let problem = error.downcast_ref().and_then(Error::problem);
-    problem.is_some_and(|problem| problem.detail.starts_with("unknown parameter"))
 }
 
 /// Whether `patch` has a schedule, a body or secret headers, which are checked against the stored task.

@@ -17,6 +17,7 @@ use crate::router::{
     BackupCursor, BackupPage, CallResult, Consistency, Cursor, DueCursor, Failed, Failures, NotDone, Outlook, Page,
     Tasks, Upcoming, calendars,
 };
+use xcron_core::apply::View;
 use xcron_core::history::is_upgraded;
 use xcron_core::intent::{Intent, Request, Written};
 use xcron_core::reason::Reason;
@@ -194,6 +195,14 @@ impl Tasks for Router {
     fn is_recurring_here(&self, id: &TaskId) -> Option<bool> {
         let group = self.groups().get(self.group_of(id))?;
         group.store().is_recurring(id.key()).ok()
+    }
+
+    fn may_lag_behind_create(&self, id: &TaskId) -> bool {
+        let follower = self
+            .groups()
+            .get(self.group_of(id))
+            .filter(|group| group.leads().is_none());
+        follower.is_some_and(|group| matches!(group.store().state(id.key()), Ok(None)))
     }
 
     fn deleted_with_ledger(&self, id: TaskId) -> BoxFuture<'_, CallResult<Option<TaskState>>> {

@@ -107,8 +107,8 @@ pub(crate) async fn revision_before_put(
     (state.life == Life::Pending).then_some(state.revision)
 }
 
-/// Whether the task is recurring before or after the write. Asks the leader only if this node has no replica, and the
-/// write brings no definition of its own.
+/// Whether the task is recurring before or after the write. Asks the leader only if this node's replica cannot tell, and
+/// the write brings no definition of its own.
 pub(crate) async fn is_about_recurring_task(
     api: &ApiState,
     timeout: Option<Duration>,
@@ -117,7 +117,7 @@ pub(crate) async fn is_about_recurring_task(
 ) -> bool {
     match is_known_as_recurring(api, id, intent) {
         Some(is_recurring) => is_recurring,
-        None => is_stored_as_recurring(api, timeout, id).await,
+        None => is_stored_as_recurring(api, timeout.map(|timeout| timeout / 4), id).await,
     }
 }
 
@@ -128,6 +128,9 @@ fn is_known_as_recurring(api: &ApiState, id: &TaskId, intent: &Intent) -> Option
         Intent::Put(definition, _) | Intent::Arm(definition, ..) => {
             Some(definition.schedule.is_periodic() || api.tasks.is_recurring_here(id) == Some(true))
         }
+        // Timers are often deleted just after their create, and must not wait for another read.
+        Intent::Delete(_) | Intent::DeleteIfUnsent(_) => api.tasks.is_recurring_here(id),
+        _ if api.tasks.may_lag_behind_create(id) => None,
         _ => api.tasks.is_recurring_here(id),
     }
 }
