@@ -20,6 +20,7 @@ use crate::{complain, print};
 use xcron_client::Client;
 use xcron_types::id::{DEFAULT, Namespace, TaskId};
 use xcron_types::json::Timestamp;
+use xcron_types::limits::NOTE_CHARS_MAX;
 use xcron_types::tokens::Identity;
 
 mod compare;
@@ -34,7 +35,7 @@ mod needs;
 mod planner;
 mod prune;
 mod renames;
-mod report;
+pub(super) mod report;
 mod runs;
 mod schema;
 #[cfg(test)]
@@ -107,6 +108,9 @@ pub(super) struct ApplyArgs {
     /// Apply without confirmation
     #[arg(long)]
     yes: bool,
+    /// Why, for the revisions of the recurring tasks that change, such as a commit
+    #[arg(long)]
+    note: Option<String>,
     /// Go on although a new task looks like a renamed one, and would repeat or overlook its periods
     #[arg(long)]
     force_rename: bool,
@@ -152,6 +156,11 @@ pub fn is_apply_file(name: &str, text: &str) -> bool {
 
 /// `xcron apply`: prints the plan, asks for confirmation, and makes the changes.
 pub(super) fn apply(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
+    // The node would refuse the note only at the first edit, when other steps are done.
+    if (args.note.iter()).any(|note| note.trim().is_empty() || note.chars().count() > NOTE_CHARS_MAX) {
+        return Err(usage(format!("--note must have 1 to {NOTE_CHARS_MAX} characters")));
+    }
+
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let (client, mut plan) = runtime.block_on(args.sources.plan())?;
     args.format.text(&report::text(&plan))?;
@@ -174,7 +183,7 @@ pub(super) fn apply(args: &ApplyArgs) -> anyhow::Result<ExitCode> {
         return Ok(Exit::Failed.into());
     }
 
-    runtime.block_on(execute::run(&client, &mut plan))?;
+    runtime.block_on(execute::run(&client, &mut plan, args.note.as_deref()))?;
 
     let counts = report::format_action_counts(&plan.steps, ["created", "updated", "deleted"]);
     args.format.text(&format!("applied: {counts}\n"))?;

@@ -39,6 +39,7 @@ mod logs;
 pub(super) mod paging;
 mod periods;
 mod retry;
+mod revisions;
 pub(super) mod schedule;
 pub(super) mod selection;
 mod update;
@@ -63,10 +64,13 @@ Examples:
   xcron task periods clearing
   xcron task update clearing --cron '0 2 * * *' --reset on-result
   xcron task update clearing --replace-body '{\"night\":1}'
+  xcron task revisions clearing
+  xcron task rollback clearing 3
   xcron task move https://old.example https://new.example --dry-run
   xcron task pause hello clearing
   xcron task pause --label team=billing
   xcron task run clearing --wait
+  xcron task run report --body '{\"merchant\":42}'
   xcron runs --failed --since 24h
   xcron task retry clearing --wait
   xcron task resolve clearing --note 'cleared by hand'
@@ -125,6 +129,13 @@ enum Command {
     /// Update a task; options that are not given keep their values
     #[command(mut_arg("body", |body| body.help(update::BODY_HELP)))]
     Update(Box<Update>),
+    /// List the last 20 edits of a recurring task: who, when and what
+    Revisions {
+        /// Task id
+        id: String,
+    },
+    /// Put an earlier revision back; secrets keep their present values
+    Rollback(revisions::Rollback),
     /// Move all tasks from one URL prefix to another; they keep their due times and runs
     Move(Box<update_many::Move>),
     /// Apply a patch to all selected tasks; they keep their due times and runs
@@ -254,6 +265,8 @@ impl Command {
                 .await
             }
             Self::Update(update) => update.run(api, show).await,
+            Self::Revisions { id } => revisions::list(api, show, &id).await,
+            Self::Rollback(rollback) => rollback.run(api, show).await,
             Self::Move(tasks) => tasks.run(api, show).await,
             Self::UpdateMany(tasks) => tasks.run(api, show).await,
             Self::Delete { tasks, .. } if tasks.is_filter() => tasks.apply(api, show, BulkAction::Delete, None).await,
@@ -261,7 +274,7 @@ impl Command {
             Self::Pause { selection, note, until } => pause(api, show, &selection, note, until).await,
             Self::Resume(tasks) if tasks.is_filter() => tasks.apply(api, show, BulkAction::Resume, None).await,
             Self::Resume(tasks) => act(show, &tasks.ids, "resumed", |id| sdk.tasks().resume(id)).await,
-            Self::Run { tasks, wait, period } => run_now(api, show, tasks, period.request(), wait).await,
+            Self::Run { tasks, wait, period } => run_now(api, show, tasks, period.request()?, wait).await,
             Self::Touch { tasks, at, after } => {
                 let touch_one = async |id: &str| {
                     let mut request = TouchRequest::default();
@@ -356,7 +369,9 @@ async fn run_now(
         }
         return tasks.apply(api, show, BulkAction::Run, None).await;
     }
-    retry::warn_of_open(api, &tasks.ids).await;
+    if period.as_ref().is_none_or(|run| run.body.is_keep()) {
+        retry::warn_of_open(api, &tasks.ids).await;
+    }
     if waits {
         return wait::run(api, show, &tasks.ids, period).await;
     }

@@ -9,7 +9,9 @@ use crate::request::Request;
 use crate::sender::Repeat;
 use crate::stream::Stream;
 use xcron_types::imports::{UndeleteQuery, Undeleted};
-use xcron_types::json::Duration;
+use xcron_types::json::{Duration, Patch, RawJson};
+use xcron_types::periods::RunPeriod;
+use xcron_types::revisions::{RevisionList, RollbackRequest};
 use xcron_types::v1::{
     BatchItem, BatchResponse, BatchResult, Explanation, Health, KNOWN_FIELDS_HEADER, LATER_FIELDS, PauseRequest,
     Preview, PreviewRequest, READ_FROM_HEADER, READ_REVISION_HEADER, StatusFilter, TaskCounts, TaskDeleted, TaskInfo,
@@ -102,6 +104,26 @@ impl Tasks<'_> {
         self.client.task(Method::POST, id, "/run")
     }
 
+    /// Runs a task once with another body. Every attempt and retry of that run has it. The task stays as it is.
+    pub fn run_with_body(self, id: &str, body: impl Into<RawJson>, note: Option<&str>) -> Request<TaskRevision> {
+        let mut run = RunPeriod::default();
+        run.body = Patch::Set(body.into());
+        run.note = note.map(str::to_owned);
+        self.run(id).body(&run)
+    }
+
+    /// Lists the last 20 edits of a recurring task, newest first.
+    pub fn revisions(self, id: &str) -> Request<RevisionList> {
+        self.client.task(Method::GET, id, "/revisions").repeat(Repeat::Always)
+    }
+
+    /// Gives a task the definition of an earlier revision, with its present secrets.
+    pub fn rollback(self, id: &str, revision: u32) -> Request<TaskRevision> {
+        let mut rollback = RollbackRequest::default();
+        rollback.revision = revision;
+        self.client.task(Method::POST, id, "/rollback").body(&rollback)
+    }
+
     /// Skips the next run.
     pub fn skip_next(self, id: &str) -> Request<TaskRevision> {
         self.client.task(Method::POST, id, "/skip-next")
@@ -180,6 +202,11 @@ impl Request<TaskRevision> {
     /// Validates a create, replace or update, and explains its result without applying it. Nodes reject it on other actions.
     pub fn dry_run(self) -> Request<Explanation> {
         self.param("dry_run", true).read_only().decode_as()
+    }
+
+    /// Gives the reason for a replace, an update or a rollback, which a recurring task keeps with its new revision.
+    pub fn note(self, note: &str) -> Self {
+        self.param("note", note)
     }
 
     /// Allows a replace to reuse the id of a deleted task. Nodes reject this option on other actions.

@@ -45,6 +45,7 @@ use xcron_core::quota::Exceeded;
 use xcron_core::reason::Reason;
 use xcron_core::secondary_index::{Facet, FoundBy};
 use xcron_core::target::Target;
+use xcron_core::task::revisions::Revisions;
 use xcron_core::task::{TaskState, TaskView};
 use xcron_types::id::{GroupId, Namespace, NodeId, TaskId};
 use xcron_types::ledgers::RetiredLedger;
@@ -187,6 +188,16 @@ pub trait Tasks: Send + Sync + 'static {
     /// `None` unless the task is deleted.
     fn deletion(&self, _id: TaskId) -> BoxFuture<'_, CallResult<Option<DeletedAt>>> {
         Box::pin(std::future::ready(Ok(None)))
+    }
+
+    /// The edits that a task remembers. Ask only if the cluster [is upgraded](Self::is_upgraded).
+    fn revisions(&self, _id: TaskId) -> BoxFuture<'_, CallResult<Revisions>> {
+        Box::pin(std::future::ready(Ok(Revisions::default())))
+    }
+
+    /// Whether a group has recorded that every node runs this release. Unlike gossip, that holds while a node is down.
+    fn is_upgraded(&self) -> bool {
+        true
     }
 
     /// The state of a task, or its tombstone if it is deleted.

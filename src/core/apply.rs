@@ -21,6 +21,7 @@ use crate::flow::RateLimitSlots;
 use crate::op::{Op, Reply};
 use crate::stored::decode_state;
 use crate::task::failure_ranges::FailurePage;
+use crate::task::revisions::Revisions;
 use crate::task::{Life, TaskState};
 use xcron_types::id::TaskKey;
 
@@ -38,6 +39,7 @@ mod lifecycle;
 pub(crate) mod outcomes;
 mod parked;
 pub(crate) mod replay;
+mod revisions;
 mod run_failures;
 mod schedule;
 mod spent;
@@ -62,6 +64,11 @@ impl<V: View> Batch<'_, V> {
     /// Applies one operation. An error comes from the view: drop the batch then; nothing of it was written.
     #[inline(never)] // Lets `cluster` reuse the copy that `storage` has compiled.
     pub fn apply(&mut self, op: &Op<'_>) -> Result<Reply, V::Error> {
+        if let Op::Recorded(key, revisions, edit) = op {
+            let reply = self.apply(edit)?;
+            return self.record_edit(*key, revisions, reply);
+        }
+
         self.begin_rules_of(op)?;
         let before = self.snapshot_before(op)?;
         let reply = self.execute(op)?;
@@ -113,6 +120,8 @@ impl<V: View> Batch<'_, V> {
             Op::Calendar(op) => self.apply_calendar_op(op),
             Op::With(terms, op) => self.apply_with_terms(terms, op),
             Op::Import(import, create) => self.import(import, create),
+            // A record is never inside another operation, so `apply` has unwrapped it.
+            Op::Recorded(..) => Ok(Reply::Changed),
             Op::Turn(turn) => {
                 let key = RateLimitSlots::row(self.view.home());
                 let turns: RateLimitSlots = self.row(&key)?.unwrap_or_default();
@@ -124,7 +133,8 @@ impl<V: View> Batch<'_, V> {
             Op::Migrated { key, task, state } => self.migrated(*key, task.as_deref(), state.as_deref()),
             Op::Pause(pause) => self.pause(pause),
             Op::Resume(resume) => self.resume_and_note_end(resume),
-            Op::Run(run) => self.run(run),
+            Op::Run(run) => self.run(run, None),
+            Op::RunWithBody(run, body) => self.run(run, Some(body)),
             Op::Touch(touch) => self.move_next_run(touch),
             Op::Backfill(backfill) => self.backfill(backfill),
             Op::Redrive(redrive) => self.redrive(redrive),
@@ -235,6 +245,7 @@ impl<V: View> Batch<'_, V> {
             ledger,
             retired_ledger,
             failure_ranges,
+            has_revisions,
             ..
         }) = loaded.state.take_if(is_over)
         else {
@@ -249,6 +260,9 @@ impl<V: View> Batch<'_, V> {
         }
         for number in 0..failure_ranges.page_count() {
             self.remove_row(FailurePage::row(key, number))?;
+        }
+        if has_revisions {
+            self.remove_row(Revisions::row(key))?;
         }
         for attempt in details {
             self.remove_row(attempt.row(key))?;

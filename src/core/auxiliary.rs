@@ -81,11 +81,13 @@ pub enum AuxKind {
     ExpiredFailures,
     /// Open failures of a task for which its state has no room.
     FailurePage,
+    /// The edits that a recurring task remembers.
+    Revisions,
 }
 
 impl AuxKind {
     /// Every kind, in the order of the ordinals.
-    pub const ALL: [Self; 23] = [
+    pub const ALL: [Self; 24] = [
         Self::Recording,
         Self::AttemptDetail,
         Self::Run,
@@ -109,6 +111,7 @@ impl AuxKind {
         Self::LedgersKept,
         Self::ExpiredFailures,
         Self::FailurePage,
+        Self::Revisions,
     ];
 }
 

@@ -363,7 +363,7 @@ fn next(state: &TaskState, now_ms: u64, language: Language) -> String {
 fn named(fire: FireKey, language: Language) -> Phrase<'static> {
     match fire.trigger {
         Trigger::Schedule => language.t("The run scheduled for {}"),
-        Trigger::Manual => language.t("The manual run of {}"),
+        Trigger::Manual | Trigger::OwnBody => language.t("The manual run of {}"),
         Trigger::Backfill => language.t("The backfill of {}"),
         Trigger::Redrive(_) => language.t("The retry of the failed run of {}"),
         Trigger::Result => language.t("The result notification of {}"),

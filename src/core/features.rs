@@ -10,5 +10,6 @@ pub mod overdue;
 pub mod periods;
 pub mod recovery;
 pub mod repeats;
+pub mod revisions;
 pub mod runs;
 pub mod undelete;

@@ -20,6 +20,7 @@ pub mod read;
 pub mod replace;
 mod retry;
 pub mod rule;
+pub mod run_body;
 pub mod schedule;
 pub mod schedule_patch;
 pub mod secret_subject;

@@ -3,6 +3,7 @@
 
 mod budget;
 mod decide;
+mod period_options;
 mod rehearse;
 mod reject;
 
@@ -19,6 +20,7 @@ use crate::stored::as_record;
 use crate::task::Definition;
 use crate::task::imported::ImportedState;
 use crate::task::lifecycle::CheckedDelete;
+use crate::task::revisions::Editor;
 use xcron_schedule::period::Unit;
 use xcron_types::failures::OpenRuns;
 use xcron_types::id::{FireId, TaskId};
@@ -84,7 +86,7 @@ pub enum Intent {
         due_ms: u64,
         restarts_since_ms: Option<u64>,
     },
-    RunPeriod(RunPeriod),
+    RunPeriod(#[serde(with = "period_options")] RunPeriod),
     /// Close the period with this label, with a note.
     ResolvePeriod(String, String),
     /// Fill the unused ledger of the task, or keep this one as a retired ledger.
@@ -97,20 +99,35 @@ pub enum Intent {
     Restarting(Box<Intent>),
     /// A [`Self::Create`] of an exported task, which continues with its state.
     Import(Box<Intent>, Box<ImportTerms>),
+    /// An edit, with who has asked for it. It goes inside [`Self::WithOpenRuns`], and around all other options.
+    By(Box<Intent>, Box<Editor>),
+    /// Fire now with this JSON as the body, and a note.
+    RunWithBody(String, Option<String>),
 }
 
 impl Intent {
-    /// The intent without its options: a choice for open runs, a restart, and an imported state.
+    /// The intent without its options: a choice for open runs, a restart, an imported state and an editor.
     pub fn bare(&self) -> &Self {
         match self {
-            Self::WithOpenRuns(intent, _) | Self::Restarting(intent) | Self::Import(intent, _) => intent.bare(),
+            Self::WithOpenRuns(intent, _)
+            | Self::Restarting(intent)
+            | Self::Import(intent, _)
+            | Self::By(intent, _) => intent.bare(),
             intent => intent,
+        }
+    }
+
+    fn editor(&self) -> Option<&Editor> {
+        match self {
+            Self::WithOpenRuns(intent, _) => intent.editor(),
+            Self::By(_, editor) => Some(editor),
+            _ => None,
         }
     }
 
     fn is_restarting(&self) -> bool {
         match self {
-            Self::WithOpenRuns(intent, _) => intent.is_restarting(),
+            Self::WithOpenRuns(intent, _) | Self::By(intent, _) => intent.is_restarting(),
             intent => matches!(intent, Self::Restarting(_)),
         }
     }

@@ -35,6 +35,8 @@ pub use write::{
 use crate::directory::Edit;
 use crate::flow::RateLimitSlot;
 use crate::task::Captured;
+use crate::task::revisions::Revision;
+use crate::task::run_body::RunBody;
 use xcron_types::id::{NodeId, TaskKey};
 
 /// One operation on the state of a group.
@@ -114,6 +116,10 @@ pub enum Op<'a> {
     Ledger(Box<ledger::LedgerOp>),
     /// An operation that creates a task, with the state that the task has in an export.
     Import(Box<Import>, #[serde(borrow)] Box<Op<'a>>),
+    /// An edit of a task, with the revisions that the task remembers of it.
+    Recorded(TaskKey, Vec<Revision>, #[serde(borrow)] Box<Op<'a>>),
+    /// Adds a manual fire that has its own body.
+    RunWithBody(Run, Box<RunBody>),
 }
 
 impl<'a> Op<'a> {
@@ -121,7 +127,7 @@ impl<'a> Op<'a> {
     pub fn bare(&self) -> &Self {
         match self {
             Self::With(_, op) => op,
-            Self::Import(_, create) => create.bare(),
+            Self::Import(_, op) | Self::Recorded(_, _, op) => op.bare(),
             op => op,
         }
     }
@@ -135,7 +141,7 @@ impl<'a> Op<'a> {
             }
             Self::Amend(amend) => Some(&amend.task),
             Self::Lifecycle(op) => op.task(),
-            Self::With(_, op) | Self::Import(_, op) => op.task(),
+            Self::With(_, op) | Self::Import(_, op) | Self::Recorded(_, _, op) => op.task(),
             _ => None,
         }
     }
@@ -149,7 +155,7 @@ impl<'a> Op<'a> {
             }
             Self::Amend(amend) => Some(&mut amend.task),
             Self::Lifecycle(op) => op.task_mut(),
-            Self::With(_, op) | Self::Import(_, op) => op.task_mut(),
+            Self::With(_, op) | Self::Import(_, op) | Self::Recorded(_, _, op) => op.task_mut(),
             _ => None,
         }
     }
@@ -168,7 +174,7 @@ impl<'a> Op<'a> {
             Self::Runs(op) => op.ends_fires_of(),
             Self::Tracking(op) => op.ends_fires_of(),
             Self::Lifecycle(op) => op.ends_fires_of(),
-            Self::With(_, op) => op.ends_fires_of(),
+            Self::With(_, op) | Self::Recorded(_, _, op) => op.ends_fires_of(),
             Self::Import(import, _) => Some(import.key),
             Self::Period(op) => Some(op.key),
             Self::Ledger(op) => op.key,
@@ -182,6 +188,7 @@ impl<'a> Op<'a> {
             | Self::Expire { .. }
             | Self::Pause(_)
             | Self::Run(_)
+            | Self::RunWithBody(..)
             | Self::Touch(_)
             | Self::Backfill(_)
             | Self::Redrive(_)

@@ -25,6 +25,8 @@ pub mod parked;
 mod pause;
 mod policy;
 mod retrying;
+pub mod revisions;
+pub mod run_body;
 pub mod run_failures;
 mod sdk_timer;
 pub mod secret;

@@ -11,11 +11,12 @@ use askama::Template;
 use crate::error::PageError;
 use crate::failed;
 use crate::format::{short, title_of};
+use crate::revisions;
 use crate::task::section_of;
 use crate::visit::{PageResult, Visit};
 use xcron_types::json::Timestamp;
 use xcron_types::language::Phrase;
-use xcron_types::v1::{Method, RenderedRequest, TaskInfo};
+use xcron_types::v1::{Explanation, Method, RenderedRequest, TaskInfo};
 
 #[derive(Template)]
 #[template(path = "confirm.html")]
@@ -31,6 +32,10 @@ struct Question<'a> {
     /// The page to show after the action. `None` leaves the choice to the action's handler.
     next_page: Option<String>,
     run: Option<ManualRun>,
+    /// The body from which the visitor starts, for a run with another one.
+    body: Option<String>,
+    /// What a rollback would change.
+    rollback: Option<Explanation>,
 }
 
 /// The translated texts of a confirmation page.
@@ -104,7 +109,7 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
 }
 
 /// Builds the confirmation page for an action on a task. `subject` is the task's id, optionally followed by a space and
-/// a run id or a period, as in `my-task 2027-03-02`.
+/// a run id, a revision or a period, as in `my-task 2027-03-02`.
 async fn confirm_task_action<'a>(
     visit: &'a Visit,
     action: &'a str,
@@ -122,8 +127,19 @@ async fn confirm_task_action<'a>(
         None
     };
 
+    let body = match action {
+        "run-body" => Some(body_to_edit(visit, &task).await),
+        _ => None,
+    };
+    let rollback = match action {
+        "rollback" => Some(revisions::preview(visit, id, run_or_period).await?),
+        _ => None,
+    };
+
     Ok(Question {
         v: visit,
+        body,
+        rollback,
         title: wording.title.with(title_of(&task)),
         effect: wording.effect,
         button: wording.button,
@@ -134,6 +150,18 @@ async fn confirm_task_action<'a>(
         fields: vec![("do", action), ("fire_id", run_or_period)],
         next_page: page_after_action(visit, action, &task),
     })
+}
+
+/// The task's body, with its placeholders replaced if a manual run has values for them.
+async fn body_to_edit(visit: &Visit, task: &TaskInfo) -> String {
+    if task.definition.period.is_none()
+        && let Ok(request) = visit.in_namespace(visit.api.get_request(&task.id, None)).await
+        && let Some(body) = request.body
+    {
+        return body;
+    }
+    let stored = task.definition.callback.body.as_ref();
+    stored.map(ToString::to_string).unwrap_or_default()
 }
 
 /// Whether `action` adds a run to those that the task's schedule calls for.
@@ -165,6 +193,16 @@ fn task_wording(visit: &Visit, action: &str, task: &TaskInfo) -> Result<Wording,
             title: visit.t("Run {} now?"),
             effect: effect_of_run(visit, task),
             button: visit.t("Run now"),
+        }),
+        "run-body" => Ok(Wording {
+            title: visit.t("Run {} with another body?"),
+            effect: visit.t("Only this run and its retries send this body. The task and its periods stay as they are."),
+            button: visit.t("Run now"),
+        }),
+        "rollback" => Ok(Wording {
+            title: visit.t("Roll {} back?"),
+            effect: visit.t("This is an edit like any other, and makes a new revision. Secrets keep their present values."),
+            button: visit.t("Roll back"),
         }),
         "skip-next" => Ok(Wording {
             title: visit.t("Skip the next run of {}?"),
@@ -267,6 +305,8 @@ fn confirm_non_task_action<'a>(visit: &'a Visit, action: &'a str, name: &'a str)
         fields: hidden_inputs,
         next_page: None,
         run: None,
+        body: None,
+        rollback: None,
     })
 }
 

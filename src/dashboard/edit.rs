@@ -140,11 +140,14 @@ async fn save(
         // Passing the definition that was read makes the task keep its run.
         v.api.tasks().put(&v.id, &task.definition).json(whole)
     };
-    let request = v
+    let mut request = v
         .in_namespace(request)
         .if_match(v.fields.number("revision").unwrap_or(0));
     let checksum = crc32fast::hash(after.as_str().as_bytes()).to_string();
     if v.fields.is("do", "save") && v.fields.is("compared", &checksum) {
+        if let Some(note) = v.fields.given("note") {
+            request = request.note(note);
+        }
         request.await?;
         return Ok(None);
     }

@@ -72,6 +72,7 @@ mod overview;
 mod periods;
 mod recent_runs;
 mod retry;
+mod revisions;
 mod run;
 mod runs;
 mod saved;

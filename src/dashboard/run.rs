@@ -426,6 +426,12 @@ impl RunPage<'_> {
                 .is_none_or(|outcome| outcome.revision == self.task.revision)
     }
 
+    /// The JSON body that the run has sent, if [`Self::has_request`].
+    fn body(&self) -> Option<&xcron_types::json::RawJson> {
+        let own_body = self.outcome().and_then(|outcome| outcome.body.as_ref());
+        own_body.or(self.task.definition.callback.body.as_ref())
+    }
+
     fn is_running(&self, attempt: &Attempt) -> bool {
         let is_last = self.history.attempts.last() == Some(attempt);
         is_last && self.history.is_running()

@@ -20,6 +20,7 @@ use crate::list::List;
 use crate::month::{Month, WEEK, weeks};
 use crate::periods::{Periods, UNCLOSED_ROWS};
 use crate::recent_runs::{RecentRuns, took_ms};
+use crate::revisions;
 use crate::status::{is_run, runs_of, tone};
 use crate::times::{Times, zone_of};
 use crate::visit::{PageResult, Visit};
@@ -28,8 +29,9 @@ use xcron_types::explain::ExplainQuery;
 use xcron_types::failures::ResolveRequest;
 use xcron_types::fires::{Attempt, Fire, FireInProgress, FirePage, ReportedStatus};
 use xcron_types::job_output::CUT_MARK;
-use xcron_types::json::Timestamp;
+use xcron_types::json::{RawJson, Timestamp};
 use xcron_types::periods::RunPeriod;
+use xcron_types::revisions::RevisionList;
 use xcron_types::task::Verdict;
 use xcron_types::tokens::Scope;
 use xcron_types::v1::{Delivery, Explanation, Fired, Outcome, PauseRequest, RunCounts, TaskInfo, TaskStatus, Trigger};
@@ -58,6 +60,8 @@ struct TaskDetails<'a> {
     /// The month view of the task's runs. Only recurring tasks other than pollers have one, and it is left out if the page shows the
     /// task's periods (the days, weeks or months that its runs process) instead.
     month: Option<Month>,
+    /// `None` if they could not be read.
+    revisions: Option<RevisionList>,
 }
 
 impl<'a> TaskDetails<'a> {
@@ -75,6 +79,7 @@ impl<'a> TaskDetails<'a> {
             open: Vec::new(),
             recent: RecentRuns::default(),
             month: None,
+            revisions: None,
         }
     }
 
@@ -108,7 +113,12 @@ impl<'a> TaskDetails<'a> {
         if schedule.is_recurring() {
             self.recent = RecentRuns::read(visit, &self.task).await?;
         }
+        self.revisions = revisions::read(visit, &self.task).await;
         self.open = failed::open_failures_of(visit, &visit.id).await?;
+        if self.periods.is_some() {
+            // The list of periods has all other failures.
+            self.open.retain(|failure| failure.period.is_none());
+        }
         Ok(())
     }
 
@@ -173,6 +183,11 @@ impl<'a> TaskDetails<'a> {
         let origin = Url::parse(&self.task.definition.callback.url).ok()?.origin();
         let path = with_parameter("/flows/target", "target", &origin.ascii_serialization());
         Some(self.v.link_to(path))
+    }
+
+    fn takes_own_body(&self) -> bool {
+        let definition = &self.task.definition;
+        definition.schedule.is_recurring() && definition.callback.body.is_some()
     }
 
     fn has_waiting_run(&self) -> bool {
@@ -287,6 +302,7 @@ pub(crate) async fn act(visit: Arc<Visit>) -> PageResult {
     let action = visit.fields.get("do");
     match action {
         "run" => send_action(&visit, visit.api.tasks().run(&visit.id)).await?,
+        "run-body" => return run_with_body(&visit).await,
         "pause" => pause(&visit).await?,
         "resume" => send_action(&visit, visit.api.tasks().resume(&visit.id)).await?,
         "skip-next" => send_action(&visit, visit.api.tasks().skip_next(&visit.id)).await?,
@@ -299,6 +315,7 @@ pub(crate) async fn act(visit: Arc<Visit>) -> PageResult {
         "retry-run" => return retry_failed_run(&visit).await,
         "retry-waiting" => return retry_waiting(&visit).await,
         "resolve-period" => return resolve_period(&visit).await,
+        "rollback" => return revisions::roll_back(&visit).await,
         "delete" => return delete_task(&visit).await,
         _ => return Err(visit.unknown_action()),
     }
@@ -311,6 +328,15 @@ pub(crate) async fn act(visit: Arc<Visit>) -> PageResult {
 async fn send_action<T>(visit: &Visit, request: Request<T>) -> Result<(), PageError> {
     visit.with_idempotency_key(request).raw().await?;
     Ok(())
+}
+
+async fn run_with_body(visit: &Visit) -> PageResult {
+    let body = visit.fields.get("body").parse::<RawJson>();
+    let body = body.map_err(|error| PageError::bad_request(visit.t("Invalid JSON: {}").with(error)))?;
+
+    let note = visit.fields.given("note");
+    send_action(visit, visit.api.tasks().run_with_body(&visit.id, body, note)).await?;
+    Ok(visit.redirect_with_success("run", &visit.task_url(&visit.id)))
 }
 
 async fn pause(visit: &Visit) -> Result<(), PageError> {

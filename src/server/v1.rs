@@ -21,6 +21,7 @@ mod clock;
 mod cluster;
 mod defaults;
 pub(crate) mod directory;
+mod editor;
 mod events;
 mod explain;
 mod export;

@@ -160,7 +160,7 @@ named_enum! {
     }
 }
 
-/// An additional query parameter for replacing or updating a task.
+/// Additional query parameters for editing a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct EditQuery {
@@ -168,6 +168,10 @@ pub struct EditQuery {
     /// include, and never a running job. Has no effect on a one-shot.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub open_runs: Option<OpenRuns>,
+    /// The reason for the edit, in up to 256 characters. A recurring task keeps it with the new revision.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(example = &"agreed")]
+    pub note: Option<String>,
 }
 
 /// The parameter of a delete.

@@ -31,6 +31,7 @@ pub mod periods;
 pub mod problem;
 pub mod query;
 pub mod resources;
+pub mod revisions;
 pub mod runs;
 pub mod signature;
 pub mod task;

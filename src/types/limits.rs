@@ -152,6 +152,10 @@ pub const DIRECTORY_STALE_MS_MAX: u64 = 5 * 60 * 1_000;
 
 /// Longest note of a client for a pause, in characters.
 pub const NOTE_CHARS_MAX: usize = 256;
+/// The number of edits that a recurring task remembers.
+pub const EDITS_KEPT: usize = 20;
+/// The largest body that a client can give to one run.
+pub const RUN_BODY_BYTES_MAX: usize = 16 << 10;
 /// Maximum number of live fires of one task. When the limit is reached, further due times are skipped.
 pub const LIVE_FIRES_MAX: usize = 8;
 /// Maximum number of due times of the past that one task repeats at the same time, for a backfill and for failed fires.

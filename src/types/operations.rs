@@ -23,7 +23,7 @@ pub struct BulkRequest<F = Filter> {
     /// For `pause`: when the tasks resume automatically. By default they stay paused until they are resumed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<Timestamp>,
-    /// For `pause`: the reason.
+    /// For `pause` and `update`: the reason.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(length(max = NOTE_CHARS_MAX))]
     pub note: Option<String>,

@@ -4,7 +4,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::json::{Bounded, Timestamp, is_default};
+use crate::json::{Bounded, Patch, RawJson, Timestamp, is_default};
 use crate::language::Language;
 use crate::named_enum;
 
@@ -170,8 +170,7 @@ pub struct PeriodList {
     pub next_page_token: Option<String>,
 }
 
-/// Runs a task now. All fields but `identify` are for tasks with `period`.
-// This struct is sent between nodes, so its format is frozen.
+/// Runs a task now. `period`, `again`, `early` and `ignore_needs` are for tasks with `period`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 #[schemars(deny_unknown_fields, rename = "RunTaskRequest")]
@@ -187,8 +186,13 @@ pub struct RunPeriod {
     pub early: Option<bool>,
     /// Do not wait for the tasks in `needs`. Requires `note`.
     pub ignore_needs: Option<bool>,
-    /// The reason for this run, which is stored with the period and in the audit log.
+    /// The reason for this run, which is stored with its period or its body, and in the audit log.
     pub note: Option<String>,
+    /// JSON of up to 16 KiB that this run and its retries send instead of the task's body. The run processes no period,
+    /// and does the work of no other run.
+    #[serde(default, skip_serializing_if = "Patch::is_keep")]
+    #[schemars(with = "RawJson")]
+    pub body: Patch<RawJson>,
 }
 
 /// A request to close a period without a run.

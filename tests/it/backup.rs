@@ -8,6 +8,7 @@ mod histories;
 mod keys;
 mod recover;
 mod restore;
+mod revisions;
 mod s3;
 
 use std::fs;

@@ -17,6 +17,8 @@ mod every_state;
 mod mistakes;
 mod random_edits;
 mod resources;
+mod revisions;
+mod run_body;
 mod tasks;
 
 struct Shop {

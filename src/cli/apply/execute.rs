@@ -18,7 +18,7 @@ use xcron_types::v1::TaskSpec;
 
 /// Executes the plan's steps in order, and stops at the first failure. New tasks that turn out to have no future run
 /// are skipped, and removed from `plan`.
-pub(super) async fn run(client: &Client, plan: &mut Plan) -> anyhow::Result<()> {
+pub(super) async fn run(client: &Client, plan: &mut Plan, note: Option<&str>) -> anyhow::Result<()> {
     // Steps with the same `stage` do not depend on each other, so they may run concurrently. The planner has ordered
     // the stages: parent tasks come before the tasks that need them, and deletes come last.
     let stage = |step: &Step| (step.kind, step.ancestor_count, step.action == Action::Delete);
@@ -35,7 +35,7 @@ pub(super) async fn run(client: &Client, plan: &mut Plan) -> anyhow::Result<()> 
         // The cluster accepts only one edit of a namespace's calendars, flows, channels or alert rules at a time.
         let concurrency = if steps[0].kind == Kind::TASK { AT_ONCE } else { 1 };
 
-        let executions = stream::iter(steps).map(|step| execute_step(client, step, &task_flows));
+        let executions = stream::iter(steps).map(|step| execute_step(client, step, &task_flows, note));
         let outcomes: Vec<_> = executions.buffer_unordered(concurrency).try_collect().await?;
         for outcome in outcomes {
             if let StepOutcome::Skipped { task_id } = outcome {
@@ -59,8 +59,13 @@ enum StepOutcome {
 
 /// Executes one step. A new task that the node refuses for having no future run is skipped. Any other error stops the
 /// apply. `task_flows` are the flows that the tasks of the plan name.
-async fn execute_step(client: &Client, step: &Step, task_flows: &BTreeSet<String>) -> anyhow::Result<StepOutcome> {
-    let Err(error) = send_request(client, step, task_flows).await else {
+async fn execute_step(
+    client: &Client,
+    step: &Step,
+    task_flows: &BTreeSet<String>,
+    note: Option<&str>,
+) -> anyhow::Result<StepOutcome> {
+    let Err(error) = send_request(client, step, task_flows, note).await else {
         return Ok(StepOutcome::Done);
     };
     let name = &step.name;
@@ -89,10 +94,15 @@ fn has_no_runs_left(task: &TaskSpec, refusal: &Error) -> bool {
 }
 
 /// Sends the request that creates, updates or deletes the step's task or resource.
-async fn send_request(client: &Client, step: &Step, task_flows: &BTreeSet<String>) -> anyhow::Result<()> {
+async fn send_request(
+    client: &Client,
+    step: &Step,
+    task_flows: &BTreeSet<String>,
+    note: Option<&str>,
+) -> anyhow::Result<()> {
     match &step.body {
         Some(Body::Resource(_, definition)) => write_resource(client, step, definition, task_flows).await,
-        Some(Body::Task(task)) => write_task(client, step, task).await,
+        Some(Body::Task(task)) => write_task(client, step, task, note).await,
         None => Ok(delete(client, step).await?),
     }
 }
@@ -128,9 +138,12 @@ async fn write_resource(
 }
 
 /// Writes a task, provided that it is still as the plan found it: absent, or at the same revision.
-async fn write_task(client: &Client, step: &Step, task: &TaskSpec) -> anyhow::Result<()> {
+async fn write_task(client: &Client, step: &Step, task: &TaskSpec, note: Option<&str>) -> anyhow::Result<()> {
     let is_new = step.revision.is_none();
-    let request = put_task_request(client, &step.name, task, is_new);
+    let mut request = put_task_request(client, &step.name, task, is_new);
+    if let Some(note) = note {
+        request = request.note(note);
+    }
 
     match step.revision {
         Some(revision) => request.if_match(revision).await?,

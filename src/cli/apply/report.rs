@@ -51,7 +51,7 @@ pub(super) fn format_action_counts(steps: &[Step], words: [&str; 3]) -> String {
         .join(", ")
 }
 
-fn describe_change(change: &FieldChange, zone: Option<&str>) -> String {
+pub(crate) fn describe_change(change: &FieldChange, zone: Option<&str>) -> String {
     let field = &change.field;
     if let Some(difference) = list_difference(change) {
         return format!("{field}: {difference}");

@@ -14,6 +14,8 @@ use crate::task::schedule::look_up_zone;
 use crate::{complain, print};
 use xcron_client::Client;
 use xcron_types::fires::{Attempt, FireInProgress, FirePage};
+use xcron_types::json::RawJson;
+use xcron_types::text::escaped;
 use xcron_types::v1::Outcome;
 
 #[derive(Debug, clap::Args)]
@@ -130,8 +132,9 @@ fn heading(run: &FireInProgress, times: &Times) -> String {
         .retry_at
         .map(|at| format!(", attempt {} at {}", run.attempts + 1, times.format(at)));
     format!(
-        "run due {}: {}{}",
+        "run due {}{}: {}{}",
         times.format(run.due_at),
+        own_body(run.body.as_ref(), run.note.as_deref()).concat(),
         run.status,
         next.unwrap_or_default()
     )
@@ -147,6 +150,13 @@ pub(super) fn print_latest(show: Show, task: &[u8], zone: Option<&str>) -> anyho
     show.table(&runs, &RUNS)
 }
 
+/// The lines that describe a run's own body and its note. Most runs have neither.
+fn own_body(body: Option<&RawJson>, note: Option<&str>) -> Vec<String> {
+    let body = body.map(|body| format!(" with body {}", escaped(body.as_str())));
+    let note = note.map(|note| format!(" ({})", escaped(note)));
+    body.into_iter().chain(note).collect()
+}
+
 /// One outcome can stand for several consecutive due times.
 fn due(run: &Fire, times: &Times) -> Vec<String> {
     let due = run
@@ -155,7 +165,11 @@ fn due(run: &Fire, times: &Times) -> Vec<String> {
         .as_ref()
         .map_or_else(|| times.format(run.outcome.due_at), |label| format!("for {label}"));
     match run.outcome.dues {
-        0 | 1 => vec![due],
+        0 | 1 => [
+            vec![due],
+            own_body(run.outcome.body.as_ref(), run.outcome.note.as_deref()),
+        ]
+        .concat(),
         dues => vec![format!("{due} and {} after it", dues - 1)],
     }
 }

@@ -61,7 +61,11 @@ impl PeriodFlags {
 }
 
 #[derive(Debug, clap::Args)]
+#[command(group(clap::ArgGroup::new("work").args(["period", "body"])))]
 pub(super) struct RunFlags {
+    /// JSON that only this run and its retries send; the task and its periods stay as they are. @FILE reads it from a file
+    #[arg(long, value_name = "JSON|@FILE", conflicts_with_all = ["labels", "prefix", "status", "health", "again", "early", "ignore_needs"])]
+    body: Option<String>,
     /// For a task with periods: the one to run, such as 2027-03-02 [default: the oldest open one]
     #[arg(long, value_name = "LABEL", value_parser = period_label, conflicts_with_all = ["labels", "prefix", "status", "health"])]
     period: Option<String>,
@@ -74,21 +78,26 @@ pub(super) struct RunFlags {
     /// Do not wait for the tasks that it needs
     #[arg(long, requires_all = ["period", "note"])]
     ignore_needs: bool,
-    /// Why, for the list of periods and the audit log
-    #[arg(long, requires = "period")]
+    /// Why, with --period or --body: for the list of periods or the history, and the audit log
+    #[arg(long, requires = "work")]
     note: Option<String>,
 }
 
 impl RunFlags {
-    /// The request to run a specific period. `None` without `--period`.
-    pub(super) fn request(self) -> Option<RunPeriod> {
+    /// The request to run a specific period or body. `None` without either.
+    pub(super) fn request(self) -> anyhow::Result<Option<RunPeriod>> {
+        if self.period.is_none() && self.body.is_none() {
+            return Ok(None);
+        }
+
         let mut run = RunPeriod::default();
-        run.period = Some(self.period?);
+        run.period = self.period;
+        run.body = Patch::or_keep(self.body.as_deref().map(super::body::read).transpose()?);
         run.note = self.note;
         run.again = Some(self.again);
         run.early = Some(self.early);
         run.ignore_needs = Some(self.ignore_needs);
-        Some(run)
+        Ok(Some(run))
     }
 }
 

@@ -41,6 +41,9 @@ pub(super) struct Update {
     /// keep or cancel all open runs of a recurring task [default: a new schedule cancels those whose due time it lacks, but no job]
     #[arg(long, value_name = "CHOICE")]
     open_runs: Option<OpenRuns>,
+    /// Why, for the revisions of a recurring task
+    #[arg(long)]
+    note: Option<String>,
     /// Only check the update, and show the next runs
     #[arg(long)]
     dry_run: bool,
@@ -82,6 +85,7 @@ impl Update {
             patch,
             stored,
             open_runs: self.open_runs,
+            note: self.note.as_deref(),
             is_restart: self.restart,
             is_dry_run: self.dry_run,
         };
@@ -106,6 +110,7 @@ struct PendingUpdate<'a> {
     /// The task to which the patch was adapted, if any. The update fails if that has changed since.
     stored: Option<TaskInfo>,
     open_runs: Option<OpenRuns>,
+    note: Option<&'a str>,
     is_restart: bool,
     is_dry_run: bool,
 }
@@ -139,6 +144,9 @@ impl PendingUpdate<'_> {
         }
         if let Some(choice) = self.open_runs {
             request = request.param("open_runs", choice);
+        }
+        if let Some(note) = self.note {
+            request = request.note(note);
         }
         if self.is_restart {
             request = request.restart();

@@ -48,6 +48,9 @@ struct UpdateFlags {
     /// Allow stored secret headers to go to another host; needs the scope `admin`
     #[arg(long)]
     send_secrets: bool,
+    /// Why, for the revisions of recurring tasks
+    #[arg(long)]
+    note: Option<String>,
     /// Only count the tasks, and say what would be left out
     #[arg(long)]
     dry_run: bool,
@@ -83,6 +86,7 @@ impl UpdateFlags {
         };
 
         let mut bulk = BulkRequest::update(filter, update);
+        bulk.note = self.note;
         let mut request = api.sdk().bulk_preview(&bulk);
         let is_reviewed = self.dry_run || !self.yes;
         if !is_reviewed {

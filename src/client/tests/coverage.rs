@@ -40,7 +40,7 @@ async fn call_all(client: &Client) {
     call! {
         client.tasks();
         create(&any()) get("X") put("X", &any()) update("X", &any()) delete("X") undelete("X", &any(), &any())
-        pause("X", &any()) resume("X") run("X") skip_next("X") touch("X", &any()) explain("X")
+        pause("X", &any()) resume("X") run("X") revisions("X") rollback("X", 1) skip_next("X") touch("X", &any()) explain("X")
         preview_schedule(&any()) test_callback(&any()) list() count() batch(&[])
     }
     call! {

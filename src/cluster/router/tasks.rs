@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use crate::peer::BoxFuture;
 use crate::router::call::{NOT_FOUND, Router, unavailable};
-use crate::router::details::requests::{ReadBindingLimit, ReadDeletion, ReadUnreachable};
+use crate::router::details::requests::{ReadBindingLimit, ReadDeletion, ReadRevisions, ReadUnreachable};
 use crate::router::details::{DeletedAt, History};
 use crate::router::fires::Fires;
 use crate::router::pages::Rows;
@@ -24,6 +24,7 @@ use xcron_core::reason::Reason;
 use xcron_core::release::RELEASE;
 use xcron_core::secondary_index::{Facet, FoundBy};
 use xcron_core::target::Target;
+use xcron_core::task::revisions::Revisions;
 use xcron_core::task::{Api, TaskState, TaskView};
 use xcron_types::id::{GroupId, Namespace, TaskId};
 use xcron_types::ledgers::RetiredLedger;
@@ -186,6 +187,14 @@ impl Tasks for Router {
 
     fn deletion(&self, id: TaskId) -> BoxFuture<'_, CallResult<Option<DeletedAt>>> {
         Box::pin(self.call(ReadDeletion(id)))
+    }
+
+    fn revisions(&self, id: TaskId) -> BoxFuture<'_, CallResult<Revisions>> {
+        Box::pin(self.call(ReadRevisions(id)))
+    }
+
+    fn is_upgraded(&self) -> bool {
+        self.is_cluster_upgraded()
     }
 
     fn stored_state(&self, id: TaskId) -> BoxFuture<'_, CallResult<Option<TaskState>>> {

@@ -26,6 +26,7 @@ impl<V: View> Batch<'_, V> {
         };
         while state.outcomes.len() > OUTCOMES_KEPT {
             let page = oldest_outcomes(state);
+            state.archive_bodies(state.pages.end, &page.outcomes);
             loaded.pages.insert(state.pages.end, Some(page));
             state.pages.end += 1;
             let now_ms = state.outcomes.last().map_or(0, |newest| newest.at_ms);

@@ -188,10 +188,10 @@ fn needs_recovery_alert(outcome: &Outcome) -> bool {
 }
 
 /// Gives later runs the due time of the successful `run` in their `{{last_success}}` placeholder, unless they have a
-/// later time already. Backfills do not count.
+/// later time already. Backfills and runs with their own body do not count.
 fn update_last_success_placeholder(state: &mut TaskState, run: RunRef) {
     let has_placeholders = state.extract.is_template;
-    if has_placeholders && !run.is_backfill() {
+    if has_placeholders && run.continues_last_success() {
         let placeholder_values = &mut state.templated;
         placeholder_values.note_success(Some(run.due_ms));
     }
@@ -210,7 +210,7 @@ fn resolve_as_late_success(state: &mut TaskState, run: RunRef, at_ms: u64) {
 ///
 /// Starting a retry takes the original failure out of `state.failed`. If the retry has succeeded, that failure is now
 /// marked as resolved. Otherwise the retry's own outcome takes its place in the list.
-fn record_manual_retry_results(state: &mut TaskState, first_new_outcome: usize, at_ms: u64) {
+pub(super) fn record_manual_retry_results(state: &mut TaskState, first_new_outcome: usize, at_ms: u64) {
     for index in first_new_outcome..state.outcomes.len() {
         let outcome = state.outcomes[index];
         if !outcome.fire.trigger.is_redrive() {
@@ -291,6 +291,9 @@ fn find_resolution(state: &TaskState, run: RunRef, success_covers_earlier: bool,
     // The record of an earlier resolution also closes a later failure of the same run.
     if let Some(resolution) = state.tracking.resolution(run) {
         return Some(resolution.by);
+    }
+    if run.has_own_body() {
+        return None;
     }
     if is_done_by_backfill(state, run, at_ms) {
         return Some(ResolvedBy::Backfill);

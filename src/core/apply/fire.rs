@@ -339,14 +339,19 @@ fn queue_result(state: &mut TaskState, outcome: Outcome) {
     put_back(state, result);
 }
 
-/// Adds a failed fire to those that a client can send again. The oldest make room for it.
+/// Adds a failed fire to those that a client can send again. The oldest make room for it, except for runs with
+/// their own body, which are bounded when they start.
 pub(crate) fn keep_failed(state: &mut TaskState, outcome: Outcome) {
-    state
-        .failed
-        .retain(|old| old.at_ms.saturating_add(FAILED_MS_MAX) >= outcome.at_ms);
+    let is_recent = |old: &Outcome| old.at_ms.saturating_add(FAILED_MS_MAX) >= outcome.at_ms;
+    state.failed.retain(|old| is_recent(old) || old.fire.has_own_body());
     state.failed.push(outcome);
-    let surplus = state.failed.len().saturating_sub(FAILED_KEPT);
-    state.failed.drain(..surplus);
+
+    let mut surplus = (state.failed.len() - state.failures_with_own_body().count()).saturating_sub(FAILED_KEPT);
+    state.failed.retain(|old| {
+        let is_evicted = surplus > 0 && !old.fire.has_own_body();
+        surplus -= usize::from(is_evicted);
+        !is_evicted
+    });
 }
 
 /// Cancels every live fire and the next due time.

@@ -60,8 +60,9 @@ impl<V: View> Batch<'_, V> {
         loaded.refreshes_dispatcher = true;
 
         let reply = self.execute(create)?;
-        if reply != Reply::Done {
-            self.load_task(import.key)?.0.state = Some(unused);
+        match &mut self.load_task(import.key)?.0.state {
+            Some(created) if reply == Reply::Done => created.has_revisions = unused.has_revisions,
+            state => *state = Some(unused),
         }
         Ok(reply)
     }
@@ -92,6 +93,7 @@ fn set_runs(state: &mut TaskState, runs: &ExportedRuns, id_revision: u32) {
     }
 
     state.live.clone_from(&runs.live);
+    state.run_bodies.clone_from(&runs.bodies);
     state.results.clone_from(&runs.results);
     state.failed.clone_from(&runs.failed);
     state.failure_ranges = FailureRanges::of(runs.ranges.clone());

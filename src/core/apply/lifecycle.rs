@@ -358,6 +358,7 @@ fn inherit_from_deleted(state: &mut TaskState, old: TaskState, create_request: S
     state.jobs = old.jobs;
     state.answered = old.answered;
     state.lifecycle = old.lifecycle;
+    state.has_revisions = old.has_revisions;
     remember_request(state, create_request);
 
     // The last delete can no longer be undone.

@@ -1,6 +1,7 @@
 //! Keeps [`crate::task::tracking`] (a task's record of resolved failures, workers on its jobs and used-up due times) up
 //! to date, by comparing a task before and after each operation.
 
+use crate::apply::failures::record_manual_retry_results;
 use crate::apply::spent::{ScheduleSnapshot, track_schedule};
 use crate::apply::write::{is_duplicate_request, remember_request};
 use crate::apply::{Batch, View};
@@ -302,6 +303,18 @@ impl<V: View> Batch<'_, V> {
 
     /// Records the runs that `op` has ended in the task's ledger of periods, and starts the next period if it is ready.
     fn track_outcomes_in_ledger(&mut self, op: &Op<'_>, before: &TaskSnapshot) -> Result<(), V::Error> {
+        // A run with its own body is outside the ledger, and is retried like a run of any other task.
+        if let Some(state) = self.state_mut(before.key)
+            && let Some(new_outcomes) = state.outcomes.get(before.outcome_count..)
+            && let Some(at_ms) = new_outcomes
+                .iter()
+                .find(|ended| ended.fire.has_own_body())
+                .map(|ended| ended.at_ms)
+        {
+            record_manual_retry_results(state, before.outcome_count, at_ms);
+            forget_finished_manual_retries(state);
+        }
+
         // An operation may be wrapped in a precondition on the task's calendar, which does not matter here.
         self.advance_ledger(before.key, op.bare(), before.outcome_count)
     }

@@ -8,8 +8,9 @@ use crate::op::{Create, Delete, ExpectedState, Passed, Pause, Replace, Reply, Re
 use crate::reason::Reason;
 use crate::secondary_index::WITH_PERIOD;
 use crate::stored::extract_as;
+use crate::task::run_body::RunBody;
 use crate::task::{Answered, FireKey, Life, LiveFire, PauseState as Paused, Phase, TaskState, Trigger};
-use xcron_types::limits::{ANSWERED_KEPT, LEDGER_KEPT_MS, LIVE_FIRES_MAX};
+use xcron_types::limits::{ANSWERED_KEPT, LEDGER_KEPT_MS, LIVE_FIRES_MAX, REPLAYS_MAX};
 
 impl<V: View> Batch<'_, V> {
     pub(crate) fn create(&mut self, create: &Create<'_>, delay_ms: u64) -> Result<Reply, V::Error> {
@@ -156,12 +157,13 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Adds a manual fire beside the schedule. The task may be paused or finished.
-    pub(crate) fn run(&mut self, run: &Run) -> Result<Reply, V::Error> {
+    pub(crate) fn run(&mut self, run: &Run, body: Option<&RunBody>) -> Result<Reply, V::Error> {
         let is_tracking = self.follows(ApplyRule::TrackRuns)?;
         let (loaded, _) = self.load_task(run.key)?;
-        let found = loaded
-            .state_at_revision(run.revision)
-            .filter(|state| state.waiting() < LIVE_FIRES_MAX);
+        let found = loaded.state_at_revision(run.revision).filter(|state| match body {
+            Some(body) => state.replays() < REPLAYS_MAX && state.has_room_for(body),
+            None => state.waiting() < LIVE_FIRES_MAX,
+        });
         let Some(state) = found else {
             return Ok(Reply::Changed);
         };
@@ -170,9 +172,12 @@ impl<V: View> Batch<'_, V> {
         }
         let fire = FireKey {
             due_ms: run.stamp.at_ms,
-            trigger: Trigger::Manual,
+            trigger: body.map_or(Trigger::Manual, |_| Trigger::OwnBody),
             number: state.next_number(),
         };
+        if let Some(body) = body {
+            state.add_body(fire, body.clone());
+        }
         queue(state, fire, fire.due_ms);
         if is_tracking {
             state.tracking.edit(|tracked| {

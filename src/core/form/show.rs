@@ -316,8 +316,13 @@ pub fn tracked_outcome(ended: &Outcome, task: TaskKey, state: &TaskState) -> api
     let resolution = state.tracking.resolution(ended.run()).filter(|_| ended.is_undone());
     let mut shown = outcome(ended, task);
     shown.period = ended.fire.trigger.period().map(PeriodRun::label);
+    if let Some(body) = state.own_body(ended.fire) {
+        shown.body = body.shown();
+        shown.note.clone_from(&body.note);
+    }
     shown.open = state.is_open_failure(ended);
-    shown.redriving = shown.open && state.ledger.is_none() && state.failure(ended.run()).is_none();
+    let is_outside_ledger = state.ledger.is_none() || ended.fire.has_own_body();
+    shown.redriving = shown.open && is_outside_ledger && state.failure(ended.run()).is_none();
     shown.in_doubt = ended.is_in_doubt() && resolution.is_none_or(|known| known.by != ResolvedBy::LateSuccess);
     shown.stopping = ended.attempts > 0
         && state

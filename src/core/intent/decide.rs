@@ -33,6 +33,7 @@ mod fired;
 mod import;
 mod ledger;
 mod period;
+mod revisions;
 mod schedule;
 mod sent_timer;
 mod terms;
@@ -122,7 +123,7 @@ pub fn decide_with<V: View>(
     let decision = decider.with_calendar_check_and_initial_state(decision);
     match &request.intent {
         Intent::Import(_, terms) => decider.import(decision, terms, state.as_ref()),
-        _ => Ok(decision),
+        _ => decider.with_record_of_edit(decision, state.as_ref()),
     }
 }
 

@@ -398,7 +398,7 @@ fn would_crowd_out_new_runs(state: &TaskState, fire: FireKey) -> bool {
             let is_counted = state.live.iter().any(|live| live.fire == fire && !live.is_claimed());
             state.waiting() + usize::from(!is_counted) >= LIVE_FIRES_MAX
         }
-        Trigger::Backfill | Trigger::Redrive(_) | Trigger::Period(_) => false,
+        Trigger::Backfill | Trigger::Redrive(_) | Trigger::Period(_) | Trigger::OwnBody => false,
     }
 }
 

@@ -63,6 +63,8 @@ sections! {
     RUN_FAILURES = 38,
     FAILURE_RANGES = 39,
     IMPORTED = 40,
+    HAS_REVISIONS = 41,
+    RUN_BODIES = 42,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -93,10 +95,12 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(PAGES, (state.pages != HistoryPages::default()).then_some(&state.pages));
     sections.put(BEGUN, (state.begun != 0).then_some(&state.begun));
     sections.put(LABELS, (!extract.labels.is_empty()).then_some(&extract.labels));
-    sections.put(
-        FAILED,
-        (!state.failed.is_empty() && upgraded.is_none()).then_some(&state.failed),
-    );
+    // The other failures of a task with an upgraded ledger are derived from that.
+    let failed: Cow<'_, [Outcome]> = match upgraded {
+        Some(_) => state.failures_with_own_body().collect(),
+        None => Cow::Borrowed(&state.failed),
+    };
+    sections.put(FAILED, (!failed.is_empty()).then_some(&failed));
     sections.put(DELAY, (state.delay_ms != 0).then_some(&state.delay_ms));
     sections.put(FLOW, extract.flow);
     sections.put(
@@ -131,6 +135,8 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(RUN_FAILURES, unless_default(&state.run_failures));
     sections.put(FAILURE_RANGES, unless_default(&state.failure_ranges));
     sections.put(IMPORTED, unless_default(&state.imported_ms));
+    sections.put(HAS_REVISIONS, state.has_revisions.then_some(()));
+    sections.put(RUN_BODIES, unless_default(&state.run_bodies));
     let record = StateV1 {
         target: state.target,
         revision: state.revision,
@@ -158,10 +164,10 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
     let (calendar, calendar_ms) = sections.get(WHAT, CALENDAR)?.unzip();
     let unpack = |packed: Box<PackedLedger>| packed.unpack();
     let upgraded = sections.get(WHAT, PACKED_LEDGER)?.map(unpack);
-    let failed = match &upgraded {
-        Some(ledger) => ledger.failures(),
-        None => sections.get(WHAT, FAILED)?.unwrap_or_default(),
-    };
+    let mut failed: Vec<Outcome> = sections.get(WHAT, FAILED)?.unwrap_or_default();
+    if let Some(ledger) = &upgraded {
+        failed.extend(ledger.failures());
+    }
     let mut lifecycle: Lifecycle = sections.get(WHAT, LIFECYCLE)?.unwrap_or_default();
     lifecycle.set_saved_for_undelete(sections.get(WHAT, CLEARED)?);
     let mut tracking: Tracking = sections.get(WHAT, TRACKING)?.unwrap_or_default();
@@ -170,6 +176,8 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
     }
     Ok(TaskState {
         calendar_ms: calendar_ms.unwrap_or(0),
+        has_revisions: sections.has(HAS_REVISIONS),
+        run_bodies: sections.get(WHAT, RUN_BODIES)?.unwrap_or_default(),
         imported_ms: sections.get(WHAT, IMPORTED)?.unwrap_or(0),
         ledger: upgraded.or(sections.get(WHAT, LEDGER)?),
         retired_ledger: sections.get(WHAT, RETIRED_LEDGER)?.map(unpack),

@@ -53,7 +53,8 @@ impl TaskState {
     /// The number of failed runs that still need attention, including those whose manual retry (redrive) is under way.
     pub fn open_failures(&self) -> u64 {
         if let Some(ledger) = &self.ledger {
-            return ledger.open().chain(ledger.overdue()).count() as u64;
+            let with_own_body = self.listed_failures().filter(|failure| failure.fire.has_own_body());
+            return (ledger.open().chain(ledger.overdue()).count() + with_own_body.count()) as u64;
         }
         let redriven = self.live.iter().filter(|live| live.fire.trigger.is_redrive());
         let in_ranges = match self.life {

@@ -23,7 +23,12 @@ pub enum Trigger {
     Result,
     /// The task's ledger.
     Period(PeriodRun),
+    /// A client's `/run` with a body (`run_body.rs`).
+    OwnBody,
 }
+
+/// Stands for [`Trigger::OwnBody`] in the id of a run. The numbers below it are left to the units of periods.
+const OWN_BODY_IN_ID: u8 = 32;
 
 /// One round of one period. Its id depends on nothing else, except the task's. Stored: frozen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -71,7 +76,7 @@ impl From<Trigger> for api::Trigger {
     fn from(trigger: Trigger) -> Self {
         match trigger {
             Trigger::Schedule => Self::Schedule,
-            Trigger::Manual => Self::Manual,
+            Trigger::Manual | Trigger::OwnBody => Self::Manual,
             Trigger::Backfill => Self::Backfill,
             Trigger::Redrive(_) => Self::Redrive,
             Trigger::Result => Self::Result,
@@ -104,9 +109,10 @@ impl Trigger {
         matches!(self, Self::Redrive(_))
     }
 
-    /// Whether it repeats a due time of the past. Such fires have a limit of their own.
+    /// Whether it repeats a due time of the past, or has its own body. Such fires have a limit of their own, and never
+    /// take the place of a due time.
     pub fn is_replay(self) -> bool {
-        matches!(self, Self::Backfill | Self::Redrive(_))
+        matches!(self, Self::Backfill | Self::Redrive(_) | Self::OwnBody)
     }
 }
 
@@ -140,11 +146,21 @@ impl RunRef {
         matches!(self.origin.beside, Some((2, _)))
     }
 
+    pub(crate) fn has_own_body(self) -> bool {
+        matches!(self.origin.beside, Some((OWN_BODY_IN_ID, _)))
+    }
+
+    /// Whether the run does the work since `{{last_success}}`, like every other such run of its task.
+    pub(crate) fn continues_last_success(self) -> bool {
+        !self.is_backfill() && !self.has_own_body()
+    }
+
     /// The fire that began this run, unlike those of its redrives. Not for periods and notifications.
     pub(crate) fn first_fire(self) -> FireKey {
         let (trigger, number) = match self.origin.beside {
             None => (Trigger::Schedule, 0),
             Some((_, number)) if self.is_backfill() => (Trigger::Backfill, number),
+            Some((_, number)) if self.has_own_body() => (Trigger::OwnBody, number),
             Some((_, number)) => (Trigger::Manual, number),
         };
         FireKey {
@@ -180,6 +196,11 @@ impl FireKey {
         self.run(0).is_backfill()
     }
 
+    /// Whether it is a run with its own body, or the redrive of one.
+    pub fn has_own_body(&self) -> bool {
+        self.run(0).has_own_body()
+    }
+
     pub(super) fn origin(&self, revision: u32) -> Origin {
         let beside = match self.trigger {
             Trigger::Schedule => None,
@@ -187,6 +208,7 @@ impl FireKey {
             Trigger::Manual => Some((1, self.number)),
             Trigger::Backfill => Some((2, self.number)),
             Trigger::Result => Some((3, self.number)),
+            Trigger::OwnBody => Some((OWN_BODY_IN_ID, self.number)),
             Trigger::Redrive(origin) => return origin,
             Trigger::Period(run) => {
                 return Origin {

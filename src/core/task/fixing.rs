@@ -5,9 +5,9 @@ use crate::task::{FireKey, Outcome, Phase, TaskState, Trigger, Verdict};
 
 impl Outcome {
     /// The run's due time if this outcome advances `last_success`, otherwise `None`. A backfill does not advance it,
-    /// because a backfill covers only its own interval.
+    /// because a backfill covers only its own interval. Nor does a run with its own body.
     pub(crate) fn success_ms(&self) -> Option<u64> {
-        let counts = self.fire.trigger != Trigger::Result && !self.fire.is_backfill();
+        let counts = self.fire.trigger != Trigger::Result && self.run().continues_last_success();
         (counts && self.verdict == Verdict::Delivered).then_some(self.fire.due_ms)
     }
 }

@@ -9,13 +9,10 @@ use xcron_types::v1::Health;
 impl Outcome {
     /// Whether this outcome says how the task's own work ended.
     fn can_decide_final_health(&self) -> bool {
-        // A call to the task's `on_result` URL has an outcome too, but only reports on another run.
-        let is_notification = self.fire.trigger == Trigger::Result;
-
         // A response that ends the task cancels its other runs. The run that got the response is what counts.
         let is_cancelled_by_gone = self.verdict == Verdict::Cancelled && self.reason == Reason::Gone;
 
-        !is_notification && !is_cancelled_by_gone
+        self.is_of_tasks_work() && !is_cancelled_by_gone
     }
 }
 
@@ -98,7 +95,7 @@ impl TaskState {
         // outcomes evict them.
         let before = || self.failure_streak.max(trailing_failures(&self.outcomes[..index]));
         self.failure_streak = match outcome.verdict {
-            _ if outcome.fire.trigger == Trigger::Result => before(),
+            _ if !outcome.is_of_tasks_work() => before(),
             Verdict::Delivered => 0,
             Verdict::Failed => before().saturating_add(1),
             Verdict::Skipped | Verdict::Cancelled => before(),
@@ -107,7 +104,7 @@ impl TaskState {
 }
 
 fn trailing_failures(outcomes: &[Outcome]) -> u32 {
-    let runs = outcomes.iter().rev().filter(|run| run.fire.trigger != Trigger::Result);
+    let runs = outcomes.iter().rev().filter(|run| run.is_of_tasks_work());
     let latest = runs.take_while(|run| run.verdict != Verdict::Delivered);
     latest.map(|run| u32::from(run.verdict == Verdict::Failed)).sum()
 }

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::reason::Reason;
 use crate::task::failure_ranges::{FAILURE_RANGES_MAX, FailureRange};
+use crate::task::run_body::{self, KeptBody};
 use crate::task::tracking::KeptDueTime;
 use crate::task::{
     Counts, FireKey, Life, LiveFire, Outcome, PauseState, PeriodRun, Phase, RunRef, TaskState, Templated, Trigger,
@@ -52,6 +53,7 @@ pub struct ExportedRuns {
     pub(crate) failed: Vec<Outcome>,
     pub(crate) redriven: Vec<Outcome>,
     pub(crate) ranges: Vec<FailureRange>,
+    pub(crate) bodies: Vec<KeptBody>,
 }
 
 impl TaskState {
@@ -124,6 +126,7 @@ impl ExportedRuns {
                 .copied()
                 .collect(),
             ranges: state.failure_ranges.listed().to_vec(),
+            bodies: state.needed_bodies().cloned().collect(),
         };
 
         for live in state.live.iter().filter(|live| live.fire.trigger.period().is_none()) {
@@ -154,12 +157,14 @@ impl ExportedRuns {
         self.live.push(live);
     }
 
-    /// Drops what the ledger of a task with `period` keeps by itself. Only the calls to `on_result` remain.
+    /// Drops what the ledger of a task with `period` keeps by itself. Only the calls to `on_result` and the runs with
+    /// their own body remain.
     pub(crate) fn leave_periods_to_ledger(&mut self) {
-        self.live.retain(|live| live.fire.trigger == Trigger::Result);
-        self.in_doubt.clear();
-        self.failed.clear();
-        self.redriven.clear();
+        self.live
+            .retain(|live| live.fire.trigger == Trigger::Result || live.fire.has_own_body());
+        for failures in [&mut self.in_doubt, &mut self.failed, &mut self.redriven] {
+            failures.retain(|failure| failure.fire.has_own_body());
+        }
         self.dues_past = 0;
         self.counts = Counts::default();
     }
@@ -184,6 +189,7 @@ impl ExportedRuns {
             && self.are_within_limits()
             && self.are_numbers_valid()
             && self.are_live_runs_valid()
+            && run_body::are_valid(&self.bodies, self.live.iter().map(|live| live.fire))
             && self.are_outcomes_valid(revision)
     }
 
@@ -192,7 +198,7 @@ impl ExportedRuns {
         self.live.len() + self.in_doubt.len() <= unfinished_max
             && self.redriven.len() <= unfinished_max
             && self.results.len() <= RESULTS_MAX
-            && self.failed.len() <= 2 * FAILED_KEPT
+            && self.failed.len() <= 3 * FAILED_KEPT
             && self.ranges.len() <= FAILURE_RANGES_MAX
     }
 

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::reason::Reason;
-use crate::task::fire::{FireKey, RunRef};
+use crate::task::fire::{FireKey, RunRef, Trigger};
 use crate::widened;
 use xcron_types::task::Verdict;
 
@@ -106,6 +106,11 @@ impl Outcome {
 
     pub fn run(&self) -> RunRef {
         self.fire.run(self.id_revision())
+    }
+
+    /// Whether it tells how the task's own work is going. A notification does not, nor does a run with its own body.
+    pub(crate) fn is_of_tasks_work(&self) -> bool {
+        self.fire.trigger != Trigger::Result && !self.fire.has_own_body()
     }
 
     /// Whether its job may have done its work, or still be doing it.

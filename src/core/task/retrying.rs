@@ -16,7 +16,7 @@ impl TaskState {
     /// The time from which a run's age counts towards `max_age`. The due time of a redrive or a backfill is old on
     /// purpose, so such a run does not age. A persistent one has no other limit, so it ages from the client's request.
     pub fn aging_since_ms(&self, fire: FireKey, is_persistent: bool, now_ms: u64) -> u64 {
-        if !fire.trigger.is_replay() {
+        if !fire.trigger.is_replay() || fire.trigger == crate::task::Trigger::OwnBody {
             self.start_ms(fire)
         } else if is_persistent {
             self.last_write_ms().unwrap_or(now_ms)

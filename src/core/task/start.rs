@@ -31,6 +31,7 @@ impl TaskState {
         let trigger = run.map_or(Trigger::Schedule, |live| live.fire.trigger);
         if let Some(ledger) = &self.ledger
             && trigger != Trigger::Result
+            && !run.is_some_and(|live| live.fire.has_own_body())
         {
             return self.period_admission(ledger, run, trigger);
         }

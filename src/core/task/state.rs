@@ -16,6 +16,7 @@ use crate::task::lifecycle::Lifecycle;
 use crate::task::outcome::Outcome;
 use crate::task::overdue::OverdueMarks;
 use crate::task::pause::PauseState;
+use crate::task::run_body::KeptBody;
 use crate::task::run_failures::RunFailures;
 use crate::task::templated::Templated;
 use crate::task::tracking::Tracking;
@@ -149,6 +150,10 @@ pub struct TaskState {
     pub ledger: Option<Box<PeriodLedger>>,
     /// The ledger of a task that is deleted or has lost its `period`. A task never has both ledgers.
     pub retired_ledger: Option<Box<PeriodLedger>>,
+    /// Whether the task has a row of remembered edits, which must go when the task expires.
+    pub has_revisions: bool,
+    /// The bodies that clients have given to single runs, oldest first.
+    pub run_bodies: Vec<KeptBody>,
 }
 
 impl TaskState {
@@ -195,6 +200,8 @@ impl TaskState {
             tracking: Tracking::default(),
             ledger: None,
             retired_ledger: None,
+            has_revisions: false,
+            run_bodies: Vec::new(),
         }
     }
 

@@ -72,6 +72,12 @@ impl LoadedTask {
                 self.headers = callback.headers.into_iter().chain(typed).collect();
                 (self.url, self.body) = (callback.url.into(), callback.body.into());
             }
+            match self.state.own_body(fire) {
+                Some(body) => self.body = body.json.clone().into(),
+                // A restore has lost the body. The attempt must fail, because the task's body would do other work.
+                None if fire.has_own_body() => self.url = Arc::default(),
+                None => {}
+            }
             return self;
         }
         let told = self.state.results.iter().find(|(number, _)| *number == fire.number);

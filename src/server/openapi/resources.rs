@@ -21,7 +21,7 @@ pub(super) const RESOURCES: [Resource; 12] = [
     resource(
         "tasks",
         "Tasks",
-        "postTask getTask putTask patchTask dropTask getDeletion listTasks countTasks preview explain testCallback",
+        "postTask getTask putTask patchTask dropTask listRevisions rollbackTask getDeletion listTasks countTasks preview explain testCallback",
     ),
     resource(
         "actions",

@@ -15,10 +15,12 @@ use crate::http::{
     ApiError, IdempotencyKey, Incoming, Input, Json, NoConditions, Operation, Routes, Signature, TaskInPath, WRITES,
     WithEtag,
 };
+use crate::v1::editor::require_upgrade;
 use crate::v1::started_run;
 use crate::v1::writes::{RETRY_NEEDS_KEY, bind_key_to_request, check_note, error_wording, error_wording_with_advice};
 use crate::{ApiState, Shared};
 use xcron_core::features::periods::notes;
+use xcron_core::form::run_body;
 use xcron_core::intent::{Condition, Intent, When, Written};
 use xcron_core::task::{LiveFire, Phase, TaskState};
 use xcron_types::id::TaskId;
@@ -93,7 +95,8 @@ static RUN: Operation = Operation {
     summary: "Run a task now",
     description: "The run is in addition to the schedule, and works for paused and finished tasks too. Send an `Idempotency-Key` \
                   to make the request safe to retry. A task with `period` runs the named period, or else its oldest open one. \
-                  For other tasks, `notes` warns if an earlier run is waiting for a retry, because both runs will be sent.",
+                  For other tasks, `notes` warns if an earlier run is waiting for a retry, because both runs will be sent. \
+                  With `body`, any task runs once with that body, and its definition and periods stay as they are.",
     problems: &[
         WRITES,
         ACTIONS,
@@ -112,9 +115,12 @@ async fn run(
     check_run_note(&request)?;
 
     let must_identify = request.identify;
-    // Every option besides `identify` concerns the period that the run processes, such as a day or a month. The audit
-    // entry records those options.
-    let (audit_change, intent) = if has_period_options(&request) {
+    let (audit_change, intent) = if let Some(json) = run_body::given(&request.body)? {
+        check_run_with_body(&api, &request)?;
+        // Bodies stay out of the audit log, because they may have personal data.
+        let change = Change::of("run with its own body, note", &request.note);
+        (Some(change), Intent::RunWithBody(json.to_owned(), request.note.clone()))
+    } else if has_period_options(&request) {
         (Some(Change::of("run", &request)), Intent::RunPeriod(request))
     } else {
         (None, Intent::Run)
@@ -173,7 +179,17 @@ fn check_run_note(request: &RunPeriod) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Whether the request sets any option besides `identify`. All of those concern a period, and belong in the audit log.
+fn check_run_with_body(api: &ApiState, request: &RunPeriod) -> Result<(), ApiError> {
+    if request.period.is_some() || [request.again, request.early, request.ignore_needs].contains(&Some(true)) {
+        let message =
+            "`body` cannot be combined with `period`, `again`, `early` or `ignore_needs`: its run processes no period";
+        return Err(malformed(message).into());
+    }
+    require_upgrade(api)
+}
+
+/// Whether a request without a body sets any option besides `identify`. All of those concern a period, and belong in the
+/// audit log.
 fn has_period_options(request: &RunPeriod) -> bool {
     let mut plain_request = RunPeriod::default();
     plain_request.identify = request.identify;

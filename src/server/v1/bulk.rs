@@ -28,6 +28,7 @@ use crate::http::{
 };
 use crate::operations::Job;
 use crate::v1::actions::pause_intent;
+use crate::v1::editor::{attributed, check_editor};
 use crate::v1::list::Matching;
 use crate::v1::writes::{error_wording, location};
 use crate::{ApiState, Shared};
@@ -36,6 +37,7 @@ use xcron_core::features::undelete::bulk_delete_key;
 use xcron_core::intent::{self, Condition, Intent, Rejection};
 use xcron_core::quota::Exceeded;
 use xcron_core::task::TaskView;
+use xcron_core::task::revisions::Editor;
 use xcron_types::id::{FireId, Namespace, TaskId};
 use xcron_types::json::{self, Invalid, malformed, must_be, one_of};
 use xcron_types::limits::{BULK_CONFIRM_MS, CLOCK_OFFSET_MS_MAX};
@@ -98,14 +100,14 @@ struct Order {
 enum Action {
     /// Every task gets the same write.
     Uniform(BulkAction, Box<Intent>),
-    Update(Box<Updater>),
+    Update(Box<Updater>, Editor),
 }
 
 impl Action {
     fn kind(&self) -> BulkAction {
         match self {
             Self::Uniform(action, _) => *action,
-            Self::Update(_) => BulkAction::Update,
+            Self::Update(..) => BulkAction::Update,
         }
     }
 
@@ -117,14 +119,14 @@ impl Action {
     fn intent_for(&self, view: &TaskView, now_ms: u64) -> Result<Option<Intent>, Invalid> {
         match self {
             Self::Uniform(_, intent) => Ok(Some(keeping_longer_pause(intent, view))),
-            Self::Update(updater) => updater.intent_for(view, now_ms),
+            Self::Update(updater, _) => updater.intent_for(view, now_ms),
         }
     }
 
     fn notes(&self) -> Vec<String> {
         match self {
             Self::Uniform(..) => Vec::new(),
-            Self::Update(updater) => updater.notes(),
+            Self::Update(updater, _) => updater.notes(),
         }
     }
 }
@@ -154,7 +156,7 @@ async fn bulk(
     State(api): Shared,
     context: Context,
     _: NoConditions,
-    caller: Caller,
+    (caller, editor): (Caller, Editor),
     Query(PreviewQuery { count_up_to }): Query<PreviewQuery>,
     namespace: Namespace,
     body: JsonBytes<BulkRequest>,
@@ -174,9 +176,13 @@ async fn bulk(
     let action = match request.update.take() {
         Some(update) => {
             refuse_pause_options(&request)?;
-            Action::Update(Box::new(
-                Updater::new(&api, &caller, &namespace, &update, &mut filter).await?,
-            ))
+            let editor = Editor {
+                note: request.note.take(),
+                ..editor
+            };
+            check_editor(&api, &editor)?;
+            let updater = Updater::new(&api, &caller, &namespace, &update, &mut filter).await?;
+            Action::Update(Box::new(updater), editor)
         }
         None => Action::Uniform(request.action, Box::new(intent_of(&request)?)),
     };
@@ -191,7 +197,7 @@ async fn bulk(
         action: Some(order.action.name()),
         filter: Some(order.query.clone()),
         what: match &order.action {
-            Action::Update(updater) => Some(updater.summary().into()),
+            Action::Update(updater, _) => Some(updater.summary().into()),
             Action::Uniform(..) => None,
         },
         ..AuditedAction::default()
@@ -243,7 +249,10 @@ fn refuse_pause_options<F>(request: &BulkRequest<F>) -> Result<(), Invalid> {
     match request.action {
         BulkAction::Pause => Ok(()),
         _ if request.until.is_some() => Err(malformed("`until` is only allowed with the action \"pause\"")),
-        _ if request.note.is_some() => Err(malformed("`note` is only allowed with the action \"pause\"")),
+        BulkAction::Update => Ok(()),
+        _ if request.note.is_some() => Err(malformed(
+            "`note` is only allowed with the action \"pause\" or \"update\"",
+        )),
         _ => Ok(()),
     }
 }
@@ -296,7 +305,7 @@ impl Order {
     /// The token that confirms this order. It is checked, not secret: it guards against a wrong filter, not against people.
     fn token(&self, cluster: u128, issued_ms: u64) -> String {
         let mut text = format!("{cluster:x} {} {} {issued_ms}", self.action.name(), self.query);
-        if let Action::Update(updater) = &self.action {
+        if let Action::Update(updater, _) = &self.action {
             text += &updater.json;
         }
         let digest = Sha256::digest(text.as_bytes());
@@ -347,7 +356,7 @@ async fn start(
 ) -> Result<StartedOperation, ApiError> {
     let now_ms = api.clock.wall_ms();
     let counted_ms = order.check(token, api.cluster.id(), now_ms)?;
-    if let Action::Update(updater) = &order.action {
+    if let Action::Update(updater, _) = &order.action {
         updater.record_move(api, caller, context.timeout).await?;
     }
 
@@ -408,7 +417,7 @@ impl Work {
     async fn run(&self, matching: Matching) -> (OperationStatus, Option<String>) {
         let result = match self.action {
             Action::Uniform(..) => self.act_on_pages(matching, 1).await,
-            Action::Update(_) => self.update_groups(matching).await,
+            Action::Update(..) => self.update_groups(matching).await,
         };
 
         match result {
@@ -530,6 +539,10 @@ impl Work {
             is_audited: view.state.is_recurring(),
             runs_to_wake: update::runs_to_wake(&view, &intent, now_ms),
         };
+        let intent = match &self.action {
+            Action::Update(_, editor) => attributed(&self.api, intent, editor.clone()),
+            Action::Uniform(..) => intent,
+        };
         Some((self.request(view.task.id, intent), follow_up))
     }
 
@@ -554,7 +567,7 @@ impl Work {
             Action::Uniform(BulkAction::Resume, _) => "resumed",
             Action::Uniform(BulkAction::Delete, _) => "deleted",
             Action::Uniform(..) => "run",
-            Action::Update(_) => "updated",
+            Action::Update(..) => "updated",
         };
         let error = error_wording(done).error(failed);
         self.operation.add(

@@ -20,7 +20,8 @@ use xcron_cluster::router::{self, Consistency, DueCursor, EndedFire};
 use xcron_core::form::{details, show};
 use xcron_core::secondary_index;
 use xcron_core::target::Target;
-use xcron_core::task::{AttemptRecord, Phase, TaskView, Verdict};
+use xcron_core::task::run_body::RunBody;
+use xcron_core::task::{AttemptRecord, Phase, TaskState, TaskView, Verdict};
 use xcron_types::common::{Label, PageQuery};
 use xcron_types::failures::OpenQuery;
 use xcron_types::fires::{Attempt, FailedFilter, FailedFire, FailedPage, Fire, FireInProgress, FirePage};
@@ -79,7 +80,7 @@ async fn history(
         let shown = |attempt| details::attempt(attempt, found.detail(attempt), visibility);
         attempts.iter().map(shown).collect()
     };
-    let open = |fire: &OpenFire| in_progress(fire, &id, log(&fire.attempts));
+    let open = |fire: &OpenFire| in_progress(fire, &id, &state, log(&fire.attempts));
     let fire = |fire: &EndedFire| {
         Fire::new(
             show::tracked_outcome(&fire.outcome, id.key(), &state),
@@ -95,8 +96,16 @@ async fn history(
     Ok(Page(Json(page), link))
 }
 
-fn in_progress(OpenFire { live, revision, .. }: &OpenFire, id: &TaskId, log: Vec<Attempt>) -> FireInProgress {
+fn in_progress(
+    OpenFire { live, revision, .. }: &OpenFire,
+    id: &TaskId,
+    state: &TaskState,
+    log: Vec<Attempt>,
+) -> FireInProgress {
+    let own_body = state.own_body(live.fire);
     FireInProgress {
+        body: own_body.and_then(RunBody::shown),
+        note: own_body.and_then(|body| body.note.clone()),
         fire_id: live.fire.id(id.key(), *revision).to_string(),
         due_at: Timestamp::from_millis(live.fire.due_ms),
         trigger: live.fire.trigger.into(),

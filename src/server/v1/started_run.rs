@@ -71,7 +71,11 @@ fn second_run_warning(view: &TaskView, request_key: u128) -> Option<String> {
     }
 
     let mut waiting_runs = state.retrying().map(|live| live.fire);
-    let earlier_run = waiting_runs.find(|run| !was_started_by(state, *run, request_key))?;
+    let earlier_run = waiting_runs.find(|run| !run.has_own_body() && !was_started_by(state, *run, request_key))?;
+    // A run with its own body does other work.
+    if find_manual_run(state, request_key).is_some_and(|started| started.run.has_own_body()) {
+        return None;
+    }
 
     let due_at = Timestamp::from_millis(earlier_run.due_ms);
     let resolve_command = command_that_ends_run(view, earlier_run);

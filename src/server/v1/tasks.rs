@@ -16,6 +16,7 @@ use crate::http::{
     Query, QueryFirst, READS, Routes, Signature, TaskInPath, Upserted, WRITES, WithEtag,
 };
 use crate::v1::defaults::{complete, fit_to_oldest_node};
+use crate::v1::editor::{attributed, check_editor};
 use crate::v1::replacement::Replacement;
 use crate::v1::writes::{
     bind_key_to_request, error_wording, error_wording_with_advice, id_from_key, location, patched_schedule_notes,
@@ -27,6 +28,7 @@ use xcron_core::form::defaults::Defaults;
 use xcron_core::form::json::value_at;
 use xcron_core::form::{read, schedule_patch, show};
 use xcron_core::intent::{Condition, Intent, Written};
+use xcron_core::task::revisions::Editor;
 use xcron_types::failures::{DeleteQuery, EditQuery, OpenRuns};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::problem::Code;
@@ -41,6 +43,7 @@ mod inspect;
 mod notes;
 mod previous;
 mod responses;
+mod revisions;
 mod running;
 mod undelete;
 pub(super) mod view;
@@ -54,6 +57,8 @@ pub(super) fn routes() -> Routes {
         .route(&DELETE, delete)
         .route(&inspect::REQUEST, inspect::request)
         .route(&inspect::DELETION, inspect::deletion)
+        .route(&revisions::LIST, revisions::list)
+        .route(&revisions::ROLLBACK, revisions::rollback)
         .route(&import::IMPORT, import::import)
         .route(&undelete::UNDELETE, undelete::undelete)
 }
@@ -194,13 +199,14 @@ static REPLACE: Operation = Operation {
 async fn replace(
     State(api): Shared,
     Conditions(sent_condition): Conditions,
-    EditOptions(mut options, open_runs_policy): EditOptions,
+    mut edit_options: EditOptions,
     put_mode: PutMode,
     checks: CallbackChecks,
     body: Replacement,
     TaskInPath(id): TaskInPath,
 ) -> Result<WithEtag<Upserted<WriteResponse>>, ApiError> {
     // Hash the request into the key, so that a different request with the same key does not count as a retry.
+    let options = &mut edit_options.write;
     options.idempotency_key = bind_key_to_request(
         options.idempotency_key,
         &put_mode.request_name(),
@@ -217,7 +223,7 @@ async fn replace(
         .check(&api, options.timeout, Some(&id), &definition.callback)
         .await?;
 
-    let mut condition = tighten_create_only_condition(&options, sent_condition);
+    let mut condition = tighten_create_only_condition(options, sent_condition);
     // A task that is written back must not undo a newer edit. If it does not exist, as in another cluster, it is created.
     if let (Condition::None, Some(revision)) = (condition, read_revision)
         && call::read_if_exists(&api, options.timeout, &id).await?.is_some()
@@ -226,7 +232,7 @@ async fn replace(
     }
 
     let intent = put_mode.intent(definition, condition, keeps_run);
-    let WithEtag(revision, mut response) = apply_edit(&api, options, open_runs_policy, id, intent).await?;
+    let WithEtag(revision, mut response) = apply_edit(&api, edit_options, id, intent).await?;
 
     response.body.notes.extend(kept_fields_note);
     Ok(WithEtag(revision, response))
@@ -260,7 +266,7 @@ static UPDATE: Operation = Operation {
 async fn update(
     State(api): Shared,
     IfMatch(condition): IfMatch,
-    EditOptions(mut options, open_runs_policy): EditOptions,
+    mut edit_options: EditOptions,
     Query(query): Query<UpdateQuery>,
     body: JsonBytes<TaskPatch>,
     TaskInPath(id): TaskInPath,
@@ -268,6 +274,7 @@ async fn update(
     // Hash the request into the key, so that a different request with the same key does not count as a retry.
     let restarts = query.restart == Some(true);
     let request_name = if restarts { "PATCH restart" } else { "PATCH" };
+    let options = &mut edit_options.write;
     options.idempotency_key = bind_key_to_request(options.idempotency_key, request_name, condition, &body.bytes);
 
     let patch = read::check_patch(&body.bytes, id.namespace())?;
@@ -289,7 +296,7 @@ async fn update(
         }
         (false, false) => Box::pin(patch_for_any_leader(&api, options.timeout, &id, patch, condition)).await?,
     };
-    let WithEtag(revision, response) = apply_edit(&api, options, open_runs_policy, id, intent).await?;
+    let WithEtag(revision, response) = apply_edit(&api, edit_options, id, intent).await?;
     Ok(WithEtag(revision, Json(response.body)))
 }
 
@@ -390,7 +397,12 @@ impl Input for WriteOptions {
     }
 }
 
-struct EditOptions(WriteOptions, Option<OpenRuns>);
+struct EditOptions {
+    write: WriteOptions,
+    /// The client's choice of what happens to the task's unfinished runs, if it has made one.
+    open_runs: Option<OpenRuns>,
+    editor: Editor,
+}
 
 impl Input for EditOptions {
     fn describe(signature: &mut Signature) {
@@ -399,27 +411,40 @@ impl Input for EditOptions {
     }
 
     async fn extract(request: &mut Incoming) -> Result<Self, ApiError> {
-        let options = WriteOptions::extract(request).await?;
+        let write = WriteOptions::extract(request).await?;
         let Query(query) = Query::<EditQuery>::extract(request).await?;
-        Ok(Self(options, query.open_runs))
+        let editor = Editor {
+            note: query.note,
+            ..Editor::extract(request).await?
+        };
+        Ok(Self {
+            write,
+            open_runs: query.open_runs,
+            editor,
+        })
     }
 }
 
-/// Applies a replace or an update, or explains it in a dry run.
-///
-/// `open_runs_policy` is the client's choice of what happens to the task's unfinished runs, if it has made one.
+/// Applies a replace, an update or a rollback, or explains it in a dry run.
 async fn apply_edit(
     api: &ApiState,
-    WriteOptions {
-        timeout,
-        idempotency_key,
-        is_dry_run,
-    }: WriteOptions,
-    open_runs_policy: Option<OpenRuns>,
+    options: EditOptions,
     id: TaskId,
     intent: Intent,
 ) -> Result<WithEtag<Upserted<WriteResponse>>, ApiError> {
-    let intent = match open_runs_policy {
+    let WriteOptions {
+        timeout,
+        idempotency_key,
+        is_dry_run,
+    } = options.write;
+    check_editor(api, &options.editor)?;
+
+    let intent = if is_dry_run {
+        intent
+    } else {
+        attributed(api, intent, options.editor)
+    };
+    let intent = match options.open_runs {
         Some(choice) => Intent::WithOpenRuns(Box::new(intent), choice),
         None => intent,
     };

@@ -56,6 +56,62 @@ async fn edit(browser: &mut Client, id: &str, (name, value): (&str, &str)) -> St
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_edit_is_listed_on_the_tasks_page_and_can_be_rolled_back() {
+    let node = crate::test_clock::start();
+    let mut browser = crate::test_clock::client_of(&node);
+    let task = json!({"schedule": {"cron": "0 1 * * *"}, "callback": {"url": "http://127.0.0.1:9/"}});
+    call(&mut browser, Method::PUT, "/v1/tasks/t", task).await;
+    edit(&mut browser, "t", ("name", "<renamed>")).await;
+
+    let shown = page(&mut browser, "/tasks/t").await.text();
+    assert!(
+        shown.contains(r#"value="rollback t 1""#) && shown.contains("anybody") && !shown.contains("<renamed>"),
+        "{shown}"
+    );
+    let question = page(&mut browser, "/confirm?what=rollback+t+1").await.text();
+    let fields = ["do", "fire_id", "revision"].map(|name| (name, value_of(&question, name)));
+    let fields = [&fields[..], &[("note", "a mistake")]].concat();
+    assert_eq!(
+        submit(&mut browser, "/tasks/t", &fields).await.0.status,
+        StatusCode::SEE_OTHER
+    );
+
+    let shown = page(&mut browser, "/tasks/t").await.text();
+    assert!(
+        shown.contains("Rollback to revision 1") && shown.contains("a mistake"),
+        "{shown}"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_with_another_body_is_listed_with_that_body() {
+    let (node, sink) = (crate::test_clock::start(), crate::harness::sink::Sink::start().await);
+    let mut browser = crate::test_clock::client_of(&node);
+    let task = json!({"schedule": {"cron": "0 1 * * *"}, "callback": {"url": sink.url("/ok"), "body": [7]}});
+    call(&mut browser, Method::PUT, "/v1/tasks/t", task).await;
+
+    assert!(
+        page(&mut browser, "/confirm?what=run-body+t")
+            .await
+            .text()
+            .contains(">[7]</textarea>")
+    );
+    submit(
+        &mut browser,
+        "/tasks/t",
+        &[("do", "run-body"), ("body", "[42]"), ("note", "a ticket")],
+    )
+    .await;
+    assert_eq!(sink.wait_for("t", 1).await[0].body, "[42]");
+
+    crate::harness::eventually("the history has the run", async || {
+        let shown = page(&mut browser, "/tasks/t").await.text();
+        (shown.contains("[42]") && shown.contains("a ticket")).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn an_edit_changes_only_what_was_typed() {
     let cluster = Cluster::start(1).await;
     let mut browser = cluster.client(0).with_cookies("xcron_zone=America/New_York");

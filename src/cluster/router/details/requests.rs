@@ -11,6 +11,7 @@ use crate::router::rpc::{Route, requests};
 use xcron_core::apply::View;
 use xcron_core::reason::Reason;
 use xcron_core::target::Target;
+use xcron_core::task::revisions::Revisions;
 use xcron_core::task::{AttemptDetail, AttemptKey, Life, TaskState, TaskView};
 use xcron_types::id::{FireId, TaskId};
 
@@ -43,6 +44,11 @@ requests! { |replicas, group|
         wire: ([25, 4], [15, 0]),
         to: (Route::Linearizable, id.key()),
         serve: read_open_failure(group, id, *run)?,
+    }
+    ReadRevisions(id: TaskId) -> Revisions {
+        wire: ([25, 5], [15, 5]),
+        to: (Route::Linearizable, id.key()),
+        serve: group.store().row(&Revisions::row(id.key()))?.unwrap_or_default(),
     }
 }
 

@@ -80,7 +80,8 @@ pub(crate) fn at_outcome(
     let kind = if outcome.verdict == Verdict::Delivered {
         // A success is worth reporting only after an alert, even one that was raised just above.
         let has_alerted = earlier_alerts.is_some() || !findings.is_empty();
-        let is_recovery = has_alerted && has_recovered(state, reported_limits);
+        let is_still_failing = outcome.fire.has_own_body() && state.consecutive_failures() > 0;
+        let is_recovery = has_alerted && !is_still_failing && has_recovered(state, reported_limits);
         is_recovery.then_some(EventKind::Recovered)
     } else {
         problem_to_report(alert_on, state, outcome)
@@ -115,6 +116,8 @@ fn limits_exceeded_by_ended_run(
 /// The event that a rule with the conditions `alert_on` raises for a failed, skipped or cancelled run, if any.
 fn problem_to_report(alert_on: &Conditions, state: &TaskState, outcome: &Outcome) -> Option<EventKind> {
     match outcome.verdict {
+        // No later run repeats a run with its own body, so one failure is enough.
+        Verdict::Failed if outcome.fire.has_own_body() => alert_on.failed_after.map(|_| EventKind::Failed),
         Verdict::Failed if reaches_failure_threshold(alert_on, state) => Some(EventKind::Failed),
         Verdict::Skipped if alert_on.skipped && !is_requested(outcome) => Some(EventKind::Skipped),
         // A run is lost if it was dropped although no client asked for that, as after an outage.
@@ -342,7 +345,7 @@ pub(crate) fn is_by_policy(outcome: &Outcome, definition: &Definition) -> bool {
 /// The task's recent outcomes, newest first, excluding calls to `on_result`.
 fn runs(state: &TaskState) -> impl Iterator<Item = &Outcome> {
     let outcomes = state.outcomes.iter().rev();
-    outcomes.filter(|outcome| outcome.fire.trigger != Trigger::Result)
+    outcomes.filter(|outcome| outcome.is_of_tasks_work())
 }
 
 /// Measures how late an ended run started and how long it ran, in milliseconds. Each measure is paired with the kind of

@@ -221,6 +221,7 @@ impl Assessment<'_> {
             Reason::Missed | Reason::Restored => true,
             Reason::Cancelled | Reason::Deleted | Reason::Updated => false,
             // A later success may have reset the count to 0, but this failure itself still counts as one.
+            _ if outcome.fire.has_own_body() => outcome.verdict == Verdict::Failed,
             _ => outcome.verdict == Verdict::Failed && self.state.consecutive_failures().max(1) >= threshold,
         }
     }

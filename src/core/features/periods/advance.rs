@@ -49,7 +49,7 @@ pub(super) fn advance_periods(
     ledger.silent_job = blocking_silent_job(&ledger, state, at_ms);
     if state.life != Life::Deleted {
         start_next_period(&mut ledger, state, at_ms);
-        state.failed = ledger.failures();
+        state.failed = state.failures_with_own_body().chain(ledger.failures()).collect();
     }
 
     // Raise the version, so that operations which the leader based on the old ledger are rejected.

@@ -58,8 +58,8 @@ impl TaskState {
             metadata.unhandled_schedule_end = None;
         }
 
-        // This list was only a copy of the failures in the ledger.
-        self.failed = Vec::new();
+        // The other entries were only a copy of the failures in the ledger.
+        self.failed = self.failures_with_own_body().collect();
         self.retired_ledger = Some(ledger);
     }
 

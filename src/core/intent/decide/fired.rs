@@ -79,7 +79,7 @@ pub(super) fn was_callback_sent<V: View>(
 /// Whether a run with this trigger sends the task's callback outside its schedule.
 fn is_unscheduled_callback(trigger: Trigger) -> bool {
     match trigger {
-        Trigger::Manual | Trigger::Backfill | Trigger::Redrive(_) | Trigger::Period(_) => true,
+        Trigger::Manual | Trigger::Backfill | Trigger::Redrive(_) | Trigger::Period(_) | Trigger::OwnBody => true,
         // `Result` sends the notification of another run's result, not the callback.
         Trigger::Schedule | Trigger::Result => false,
     }

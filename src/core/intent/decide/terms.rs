@@ -215,6 +215,7 @@ fn ignores_next_due_time(intent: &Intent) -> bool {
             | Intent::DeleteIfUnsent(_)
             | Intent::Resolve(..)
             | Intent::Run
+            | Intent::RunWithBody(..)
             | Intent::Redrive(_)
     )
 }

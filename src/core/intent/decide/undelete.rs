@@ -333,8 +333,11 @@ impl ContinuationPlanner<'_> {
         let next_run = take_next_run(&mut cancelled);
         let unfinished_runs = cancelled;
 
-        // A task with `period` has its own record of which work is in doubt, so only its next run needs restoring.
+        // A task with `period` has its own record of which work is in doubt, except for runs with their own body.
         if definition.period.is_some() {
+            for run in unfinished_runs.into_iter().filter(|run| run.fire.has_own_body()) {
+                self.record_in_doubt(run, 1);
+            }
             if let Some(run) = next_run {
                 self.restore_next_run(&run);
             }

@@ -5,6 +5,7 @@ use crate::apply::View;
 use crate::features::lost;
 use crate::features::overdue::gone;
 use crate::features::periods::{notes, request};
+use crate::form::run_body;
 use crate::history;
 use crate::intent::decide::{
     Decided, Decider, Decision, Undecided, is_past, success_response, update_then_decide_again,
@@ -15,9 +16,11 @@ use crate::op::tracking::TrackingOp;
 use crate::op::{Backfill, Op, Pause, Redrive, Resume, Run, SkipNext, Touch};
 use crate::reason::Reason;
 use crate::spent::skip_spent_due_times;
+use crate::task::run_body::RunBody;
 use crate::task::{FireKey, Life, LiveFire, Outcome, TaskState, Trigger};
 use crate::template::uses_last_success;
 use xcron_types::id::FireId;
+use xcron_types::json::malformed;
 use xcron_types::limits::{LIVE_FIRES_MAX, REPLAYS_MAX, TOUCH_BEFORE_MS};
 use xcron_types::v1::ResolvedBy;
 
@@ -40,7 +43,7 @@ impl<V: View> Decider<'_, V> {
             Intent::Resume => self.resume(state),
             Intent::RunPeriod(_) | Intent::ResolvePeriod(..) => self.decide_period_request(state),
             Intent::Run | Intent::Redrive(_) | Intent::Resolve(..) | Intent::Backfill { .. }
-                if state.ledger.is_some() =>
+                if state.ledger.is_some() && !self.names_run_with_body(state) =>
             {
                 self.decide_period_request(state)
             }
@@ -48,13 +51,14 @@ impl<V: View> Decider<'_, V> {
                 unreachable!("`decide_with` handles these first")
             }
             Intent::Run => self.run(state),
+            Intent::RunWithBody(json, note) => self.run_with_body(json, note.as_deref(), state),
             Intent::Position {
                 due_ms,
                 restarts_since_ms,
             } => self.position(*due_ms, *restarts_since_ms, state),
             Intent::DeleteIfUnsent(condition) => self.delete_if_unsent(*condition, state),
             Intent::Resolve(fire, note) => self.resolve(*fire, note, state),
-            Intent::WithOpenRuns(..) | Intent::Restarting(_) | Intent::Import(..) => {
+            Intent::WithOpenRuns(..) | Intent::Restarting(_) | Intent::Import(..) | Intent::By(..) => {
                 unreachable!("`bare` removes these")
             }
             Intent::Touch(when) => self.touch(*when, state),
@@ -128,6 +132,52 @@ impl<V: View> Decider<'_, V> {
             stamp: self.idempotency_stamp(),
         });
         Ok(Decision::Propose(op, success_response(state.revision)))
+    }
+
+    fn run_with_body(&self, json: &str, note: Option<&str>, state: &TaskState) -> Decided<V> {
+        if !self.is_upgraded()? {
+            return Err(Rejection::NotUpgraded.into());
+        }
+        let definition = self.read_task(state)?.definition;
+        if state.timer_key(&definition).is_some() {
+            let message =
+                "`body` cannot be given to a transactional timer, whose handler gets its body from the database";
+            return Err(Rejection::Invalid(malformed(message)).into());
+        }
+
+        let body = RunBody {
+            json: run_body::for_task(&definition, json).map_err(Rejection::Invalid)?,
+            note: note.map(str::to_owned),
+        };
+        room_for(1, state)?;
+        if !state.has_room_for(&body) {
+            let open = state.needed_bodies().count();
+            return Err(Rejection::Invalid(malformed(format!(
+                "`body` has no room, because {open} runs with their own body are unfinished or have failed: wait for them, or \
+                 retry or resolve them"
+            )))
+            .into());
+        }
+
+        let run = Run {
+            key: self.key,
+            revision: state.revision,
+            stamp: self.idempotency_stamp(),
+        };
+        Ok(Decision::Propose(
+            Op::RunWithBody(run, Box::new(body)),
+            success_response(state.revision),
+        ))
+    }
+
+    /// Whether the request retries or resolves a run with its own body, which a ledger does not know.
+    fn names_run_with_body(&self, state: &TaskState) -> bool {
+        let (Intent::Redrive(id) | Intent::Resolve(id, _)) = self.request.intent.bare() else {
+            return false;
+        };
+        let failed = state.failures_with_own_body().map(|failure| failure.run());
+        let mut runs = failed.chain(state.retrying().map(|live| state.run(live.fire)));
+        runs.any(|run| run.has_own_body() && run.id(self.key) == *id)
     }
 
     fn touch(&self, when: When, state: &TaskState) -> Decided<V> {
@@ -313,8 +363,12 @@ impl<V: View> Decider<'_, V> {
         if failed.is_count() {
             return Err(Rejection::OnlyCounted.into());
         }
+        if failed.fire.has_own_body() && state.own_body(failed.fire).is_none() {
+            let message = "the body of this run is not known, because it was given after the backup: resolve the run, and start another";
+            return Err(Rejection::Invalid(malformed(message)).into());
+        }
         if state.extract.is_template
-            && !failed.fire.is_backfill()
+            && failed.run().continues_last_success()
             && uses_last_success(&self.read_task(state)?.definition.callback)
         {
             if state.last_success_ms() >= Some(failed.fire.due_ms) {
@@ -325,7 +379,7 @@ impl<V: View> Decider<'_, V> {
                 .iter()
                 .map(|other| other.fire)
                 .chain(state.live.iter().map(|live| live.fire));
-            let windows = undone.filter(|fire| !fire.is_backfill() && fire.trigger != Trigger::Result);
+            let windows = undone.filter(|fire| fire.run(0).continues_last_success() && fire.trigger != Trigger::Result);
             if let Some(due_ms) = windows.map(|fire| fire.due_ms).max()
                 && due_ms > failed.fire.due_ms
             {
@@ -334,7 +388,8 @@ impl<V: View> Decider<'_, V> {
         }
         // A task that keeps every failure also remembers the retries that have no room yet.
         if let Err(busy) = room_for(1, state)
-            && !(self.is_upgraded()? && self.read_task(state)?.definition.keeps_every_failure())
+            && (failed.fire.has_own_body()
+                || !(self.is_upgraded()? && self.read_task(state)?.definition.keeps_every_failure()))
         {
             return Err(busy.into());
         }

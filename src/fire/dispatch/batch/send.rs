@@ -134,13 +134,14 @@ impl Member {
     }
 
     fn item(&self) -> Item<'_> {
+        let own_body = self.task.state.own_body(self.attempt.fire);
         Item {
             id: self.id,
             task: &self.task.id,
             due_ms: self.attempt.fire.due_ms,
             attempt: self.attempt.attempt,
             generation: self.active.run.generation,
-            body: &self.task.body,
+            body: own_body.map_or(&self.task.body[..], |body| body.json.as_bytes()),
         }
     }
 

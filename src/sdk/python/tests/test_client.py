@@ -125,6 +125,13 @@ def test_a_manual_run_enters_the_history(client, later):
     assert eventually(lambda: list(client.task_history("a")))[0]["fire_id"] == started["fire_id"]
 
 
+def test_a_run_with_a_body_enters_the_history(client, later):
+    client.put_task("a", **later)
+    client.run_task("a", body={"merchant": 42}, note="ticket")
+    run = eventually(lambda: list(client.task_history("a")))[0]
+    assert (run["body"], run["note"]) == ({"merchant": 42}, "ticket")
+
+
 def test_a_backfill_queues_past_runs(client, sink):
     client.put_task("a", schedule={"cron": "0 0 1 1 *"}, callback={"url": sink})
     assert client.backfill("a", "2020-01-01T00:00:00Z", datetime(2022, 1, 1, tzinfo=UTC))["fires"] == 2

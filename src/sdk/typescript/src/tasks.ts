@@ -130,7 +130,7 @@ export class Tasks {
     return this.#write(id, "POST", `${path(id)}/resume`, {}, options);
   }
 
-  /** Runs a task now, in addition to its schedule. */
+  /** Runs a task now, in addition to its schedule. With `body`, only this run and its retries send that JSON. */
   async run(
     id: string,
     run: Schemas["RunTaskRequest"] = {},

@@ -114,6 +114,12 @@ test("a manual run can be identified", async () => {
   expect(await finished("t")).toMatchObject([{ fire_id: run?.fire_id, verdict: "delivered" }]);
 });
 
+test("a run with a body is listed with it", async () => {
+  await xcron.tasks.put("t", later);
+  await xcron.tasks.run("t", { body: { merchant: 42 }, note: "ticket" });
+  expect(await finished("t")).toMatchObject([{ body: { merchant: 42 }, note: "ticket" }]);
+});
+
 test("a backfill's runs are listed", async () => {
   await xcron.tasks.put("t", { ...later, schedule: { cron: "0 0 29 2 *" } });
   await xcron.tasks.backfill("t", { from: "2020-01-01T00:00:00Z", to: "2025-01-01T00:00:00Z" });

@@ -135,7 +135,9 @@ pub(super) fn render_request(TaskView { task, state }: &TaskView, fire: FireKey)
     request.url = secret::masked(&callback.url);
     request.headers = callback.headers.iter().map(mask_header).collect();
     // The response shows the body as text, so a binary body is left out.
-    if callback.form != BodyForm::Bytes {
+    if fire.has_own_body() {
+        request.body = state.own_body(fire).map(|body| body.json.clone());
+    } else if callback.form != BodyForm::Bytes {
         request.body = Some(String::from_utf8_lossy(&callback.body).into_owned());
     }
     request

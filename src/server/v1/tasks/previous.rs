@@ -50,7 +50,7 @@ fn create_only(mut put: Request) -> Request {
 fn condition_of_put(intent: &mut Intent) -> Option<&mut Condition> {
     match intent {
         Intent::Put(_, condition) | Intent::Arm(_, condition, _) => Some(condition),
-        Intent::WithOpenRuns(intent, _) => condition_of_put(intent),
+        Intent::WithOpenRuns(intent, _) | Intent::By(intent, _) => condition_of_put(intent),
         _ => None,
     }
 }

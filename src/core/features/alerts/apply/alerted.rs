@@ -44,10 +44,14 @@ pub(super) fn update_alerted_rules(
 /// A task keeps only its latest outcomes, so a series of failures would push that success out. `None` if `outcome` is
 /// a success itself, or if no rule needs the time.
 fn last_success_to_save(key: TaskKey, state: &TaskState, outcome: &Outcome, rules: &RuleSet) -> Option<u64> {
-    if outcome.verdict == Verdict::Delivered || !has_no_success_limit(key, state, rules) {
+    if is_success_of_task(outcome) || !has_no_success_limit(key, state, rules) {
         return None;
     }
     Some(conditions::no_success_since_ms(state))
+}
+
+fn is_success_of_task(outcome: &Outcome) -> bool {
+    outcome.verdict == Verdict::Delivered && !outcome.fire.has_own_body()
 }
 
 /// Removes the reported conditions that `outcome` has ended from each rule's list in `record`.
@@ -55,7 +59,7 @@ fn forget_conditions_ended_by(outcome: &Outcome, record: &mut AlertMarks) {
     let has_ended = |condition: &DurationCondition| match condition {
         // A run that has an outcome is no longer late or running.
         DurationCondition::Late(run) | DurationCondition::Running(run) => *run == outcome.fire,
-        DurationCondition::NoSuccess => outcome.verdict == Verdict::Delivered,
+        DurationCondition::NoSuccess => is_success_of_task(outcome),
     };
     for reported in record.rules.values_mut() {
         reported.retain(|condition| !has_ended(condition));

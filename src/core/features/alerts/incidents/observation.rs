@@ -356,7 +356,8 @@ impl Observations {
         observation.last_failure_ms = latest_ms(Verdict::Failed).unwrap_or(0);
         observation.target = Some(event::target(&definition.callback.url));
         if let Some(needed) = observation.failures_needed {
-            observation.opens_incident |= state.consecutive_failures() >= needed;
+            let has_failed_own_body = state.failures_with_own_body().next().is_some();
+            observation.opens_incident |= has_failed_own_body || state.consecutive_failures() >= needed;
             if needed > 1 && state.consecutive_failures() == needed {
                 observation.began_ms = observation.began_ms.max(observation.last_failure_ms);
             }

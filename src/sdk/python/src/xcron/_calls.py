@@ -180,9 +180,14 @@ def resume_task(task_id: str, /, *, idempotency_key: str | None = None) -> Call[
     return _action(task_id, "resume", idempotency_key)
 
 
-def run_task(task_id: str, /, *, identify: bool = False, idempotency_key: str | None = None) -> Call[t.RunTaskResponse]:
-    """Runs a task now, in addition to its schedule. With `identify`, the result's `run` identifies the new run."""
-    return _action(task_id, "run", idempotency_key, {"identify": True} if identify else None)
+def run_task(
+    task_id: str, /, *, idempotency_key: str | None = None, **run: Unpack[t.RunTaskRequest]
+) -> Call[t.RunTaskResponse]:
+    """Runs a task now, in addition to its schedule. With `identify`, the result's `run` identifies the new run.
+
+    With `body`, this run and its retries send that JSON instead of the task's, and the history lists it with `note`.
+    """
+    return _action(task_id, "run", idempotency_key, run or None)
 
 
 def touch_task(
