@@ -71,8 +71,7 @@ impl Unit {
             return clock.instant_ms(utc_start_ms);
         }
 
-        let minute = clock.write(utc_start_ms, &[], None, Some("%M")).unwrap_or_default();
-        let past_local_hour_ms = minute.parse::<u64>().unwrap_or(0) * 60_000;
+        let past_local_hour_ms = clock.local_ms(utc_start_ms) % HOUR_MS;
         utc_start_ms + (HOUR_MS - past_local_hour_ms) % HOUR_MS
     }
 
