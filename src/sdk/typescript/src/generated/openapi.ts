@@ -234,8 +234,8 @@ export interface paths {
             cookie?: never;
         };
         /**
-         * List this node's audit log
-         * @description Returns the last 1,000 changes and the last 1,000 denied requests, newest first. The caller with the most entries loses them first. `audit.log` and `refused.log` in the data directory hold more. Writes to one-time tasks and the items of batches are recorded only if `audit_writes` is set.
+         * List the audit log
+         * @description Returns the entries of all nodes, newest first, and by default 1,000 on a page. Each node lists its last 10,000 changes, 1,000 reads and 1,000 denied requests. The caller with the most entries loses them first. `audit.log` and `refused.log` in its data directory hold more. Writes to one-time tasks are recorded only if `audit_writes` is set.
          */
         get: operations["audit"];
         put?: never;
@@ -2248,7 +2248,7 @@ export interface components {
             /** @description Whether the body was longer than what is kept. Nothing is kept of a compressed body. */
             truncated: boolean;
         };
-        /** @description One change, or one denied request. */
+        /** @description One change, read or denied request. */
         AuditEntry: {
             /** @description For tasks, `create`, `put`, `patch`, `delete`, `pause` and so on. Otherwise the operation id. */
             action: string;
@@ -2261,10 +2261,14 @@ export interface components {
             filter?: string | null;
             /** @description The client's address and port. Behind a trusted proxy, the forwarded address, usually without a port. */
             from: string | null;
+            /** @description Whether the request was a change or a read, or was refused. */
+            kind: components["schemas"]["AuditKind"];
             /** @description The request's method. */
             method: string;
             /** @description The request's namespace. */
             namespace?: string | null;
+            /** @description The node that received the request: its name, or its id if it has none. */
+            node?: string | null;
             /** @description The id of the operation that a bulk request started. */
             operation?: string | null;
             /** @description The request's path and known query parameters. */
@@ -2288,11 +2292,20 @@ export interface components {
             /** @description The token's name: `anybody` without a token, and null for an invalid one. */
             who: string | null;
         };
-        /** @description The most recent entries of a node's audit log. */
+        /**
+         * @description `change`: a write, whatever its result. `read`: a read that needs the scope `admin`, or a dry run. `refused`: a denied request.
+         * @enum {string}
+         */
+        AuditKind: "change" | "read" | "refused";
+        /** @description A page of the audit log. */
         AuditLog: {
             /** @description The entries, newest first. */
             entries: components["schemas"]["AuditEntry"][];
-            /** @description The number of entries since the node started that are no longer listed. */
+            /** @description The nodes whose entries are missing from this page. */
+            missing_nodes?: components["schemas"]["MissingNode"][];
+            /** @description The `page_token` of the next page; null on the last one. */
+            next_page_token: string | null;
+            /** @description The number of older entries of the selected kind and nodes that are no longer listed. */
             omitted: number;
         };
         /** @description Runs the undone due times of a past time range. For a task with `period`, runs the failed and missed periods that begin in the range. */
@@ -2918,7 +2931,7 @@ export interface components {
             flow?: string | null;
             /** @description For type 1, a cron expression. For type 2, Unix seconds with exactly 10 digits. */
             format: string | number;
-            /** @description How much run history the task keeps. */
+            /** @description How much run history the task keeps. If it is set, a finished task is kept at least that long. */
             history?: components["schemas"]["History"] | null;
             /** @description Up to 8 labels to filter by, such as `{"team":"billing"}`. Keys and values have up to 63 characters, and no `=`. */
             labels?: {
@@ -3003,7 +3016,7 @@ export interface components {
             delivery?: components["schemas"]["Delivery"] | null;
             /** @description The flow whose rate and concurrency limits this task shares with other tasks. Default: the limits of the callback's target. */
             flow?: string | null;
-            /** @description How much run history the task keeps. */
+            /** @description How much run history the task keeps. If it is set, a finished task is kept at least that long. */
             history?: components["schemas"]["History"] | null;
             /** @description Up to 8 labels to filter by, such as `{"team":"billing"}`. Keys and values have up to 63 characters, and no `=`. */
             labels?: {
@@ -3025,7 +3038,7 @@ export interface components {
             overlap?: components["schemas"]["Overlap"] | null;
             /** @description The name of whatever manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
             owner?: string | null;
-            /** @description Runs the task once for each day, business day, week or month. */
+            /** @description Runs the task once for each hour, day, business day, week or month. */
             period?: components["schemas"]["PeriodPolicy"] | null;
             /**
              * @description How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`.
@@ -3046,7 +3059,7 @@ export interface components {
             delivery?: components["schemas"]["Delivery"] | null;
             /** @description The flow whose rate and concurrency limits this task shares with other tasks. Default: the limits of the callback's target. */
             flow?: string | null;
-            /** @description How much run history the task keeps. */
+            /** @description How much run history the task keeps. If it is set, a finished task is kept at least that long. */
             history?: components["schemas"]["HistoryPatch"] | null;
             /** @description Up to 8 labels to filter by, such as `{"team":"billing"}`. Keys and values have up to 63 characters, and no `=`. */
             labels?: {
@@ -3070,7 +3083,7 @@ export interface components {
             overlap?: components["schemas"]["Overlap"] | null;
             /** @description The name of whatever manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
             owner?: string | null;
-            /** @description Runs the task once for each day, business day, week or month. */
+            /** @description Runs the task once for each hour, day, business day, week or month. */
             period?: components["schemas"]["PeriodPolicyPatch"] | null;
             /**
              * @description How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`.
@@ -3829,6 +3842,18 @@ export interface components {
             /** @description Why the group could not be read. */
             reason: string;
         };
+        /** @description A node whose audit log could not be read, or not completely. */
+        MissingNode: {
+            /** @description The node's name, or its id if it has none. */
+            node: string;
+            /** @description Why its entries are missing. */
+            reason: components["schemas"]["MissingReason"];
+        };
+        /**
+         * @description The node is `not_responding`, runs an `other_release`, has `left` the cluster, is `starting`, or has `unreadable` files.
+         * @enum {string}
+         */
+        MissingReason: "not_responding" | "other_release" | "left" | "starting" | "unreadable";
         /** @description The namespaces that have a quota or a problem. */
         NamespaceList: {
             /** @description The namespaces, sorted by name. */
@@ -3853,7 +3878,7 @@ export interface components {
             /** @description The limits that were set for this namespace itself. */
             quota: components["schemas"]["Quota"];
         };
-        /** @description Makes each period wait for other tasks, until all their periods that share a date with it have succeeded or been resolved. For example, a month waits for all its days. */
+        /** @description Makes each period wait for other tasks, until all their periods that overlap it have succeeded or been resolved. For example, a month waits for all its days, and a day for all its hours. */
         Needs: {
             /**
              * @description Report the wait as a failure once both the waiting period and the period it needs have been due for this long. Default: `1h`.
@@ -3864,7 +3889,7 @@ export interface components {
             /** @description The ids of 1 to 8 tasks of this namespace that have `period`. */
             tasks: string[];
         };
-        /** @description Makes each period wait for other tasks, until all their periods that share a date with it have succeeded or been resolved. For example, a month waits for all its days. */
+        /** @description Makes each period wait for other tasks, until all their periods that overlap it have succeeded or been resolved. For example, a month waits for all its days, and a day for all its hours. */
         NeedsPatch: {
             /**
              * @description Report the wait as a failure once both the waiting period and the period it needs have been due for this long. Default: `1h`.
@@ -3883,7 +3908,7 @@ export interface components {
             delivery?: components["schemas"]["Delivery"] | null;
             /** @description The flow whose rate and concurrency limits this task shares with other tasks. Default: the limits of the callback's target. */
             flow?: string | null;
-            /** @description How much run history the task keeps. */
+            /** @description How much run history the task keeps. If it is set, a finished task is kept at least that long. */
             history?: components["schemas"]["History"] | null;
             /** @description Your id for the task, unique in its namespace: 1 to 64 letters, digits and `._:-`, but not `.` or `..`. Default: a generated UUID. */
             id?: string | null;
@@ -3913,7 +3938,7 @@ export interface components {
             owner?: string | null;
             /** @description Create the task paused. `true` is short for `{}`. */
             paused?: components["schemas"]["PauseRequest"] | null;
-            /** @description Runs the task once for each day, business day, week or month. */
+            /** @description Runs the task once for each hour, day, business day, week or month. */
             period?: components["schemas"]["PeriodPolicy"] | null;
             /** @description The progress that an imported task had made in its previous cluster. Set by `xcron import`. Such a copy keeps its body and its due times, so `template` and `anchor` get no default. */
             progress?: components["schemas"]["Progress"] | null;
@@ -4377,11 +4402,11 @@ export interface components {
             /** @description The periods, newest first. */
             periods: components["schemas"]["PeriodStatus"][];
         };
-        /** @description Runs the task once for each day, business day, week or month. The schedule decides only when each period's run starts. */
+        /** @description Runs the task once for each hour, day, business day, week or month. The schedule decides only when each period's run starts. */
         PeriodPolicy: {
-            /** @description The maximum number of periods that one due time starts, for example after an outage, from 1 to 1,000. Older periods become `missed`. Default: 31. */
+            /** @description The maximum number of periods that one due time starts, for example after an outage, from 1 to 1,000. Older periods become `missed`. Default: 31, or 744 for hours. */
             catch_up?: number | null;
-            /** @description The label of the first period to process, at most ten years back or one year ahead. Can be corrected until the task has opened its first period, that is, recorded it as due. Default: the period of the first due time. */
+            /** @description The label of the first period to process, at most ten years back (for hours, one) or one year ahead. Can be corrected until the task has opened its first period, that is, recorded it as due. Default: the period of the first due time. */
             first?: string | null;
             /** @description Whether a period waits until all earlier periods have succeeded or been resolved. Default: `false`. */
             in_order?: boolean;
@@ -4390,14 +4415,14 @@ export interface components {
              * @description Which period a run processes, from -31 to 0. With -1 (default), a daily run on 3 March processes 2 March. With 0, a run processes the latest period that has begun.
              */
             offset?: number | null;
-            /** @description `day`, `business_day`, `week` or `month`, in the schedule's time zone. It cannot be changed. */
+            /** @description `hour`, `day`, `business_day`, `week` or `month`, in the schedule's time zone. It cannot be changed. */
             unit: components["schemas"]["PeriodUnit"];
         };
-        /** @description Runs the task once for each day, business day, week or month. The schedule decides only when each period's run starts. */
+        /** @description Runs the task once for each hour, day, business day, week or month. The schedule decides only when each period's run starts. */
         PeriodPolicyPatch: {
-            /** @description The maximum number of periods that one due time starts, for example after an outage, from 1 to 1,000. Older periods become `missed`. Default: 31. */
+            /** @description The maximum number of periods that one due time starts, for example after an outage, from 1 to 1,000. Older periods become `missed`. Default: 31, or 744 for hours. */
             catch_up?: number | null;
-            /** @description The label of the first period to process, at most ten years back or one year ahead. Can be corrected until the task has opened its first period, that is, recorded it as due. Default: the period of the first due time. */
+            /** @description The label of the first period to process, at most ten years back (for hours, one) or one year ahead. Can be corrected until the task has opened its first period, that is, recorded it as due. Default: the period of the first due time. */
             first?: string | null;
             /** @description Whether a period waits until all earlier periods have succeeded or been resolved. Default: `false`. */
             in_order?: boolean;
@@ -4406,7 +4431,7 @@ export interface components {
              * @description Which period a run processes, from -31 to 0. With -1 (default), a daily run on 3 March processes 2 March. With 0, a run processes the latest period that has begun.
              */
             offset?: number | null;
-            /** @description `day`, `business_day`, `week` or `month`, in the schedule's time zone. It cannot be changed. */
+            /** @description `hour`, `day`, `business_day`, `week` or `month`, in the schedule's time zone. It cannot be changed. */
             unit?: components["schemas"]["PeriodUnit"];
         };
         /**
@@ -4455,7 +4480,7 @@ export interface components {
          * @description The length of a period.
          * @enum {string}
          */
-        PeriodUnit: "day" | "business_day" | "week" | "month";
+        PeriodUnit: "day" | "business_day" | "week" | "month" | "hour";
         /** @description Why a period cannot run yet. */
         PeriodWait: {
             /** @description The kind of wait: `parent` (a task in `needs`), `earlier_period`, `job_in_doubt`, `pause`, `calendar` (it has ended), `due_time` (the next one), `end` (of the period), `turn` (periods run one at a time), or `definition` (the task is deleted or has no `period`). */
@@ -5190,7 +5215,7 @@ export interface components {
              */
             end_at?: string | null;
             /**
-             * @description The interval between runs, at least `1s`.
+             * @description The interval between runs, at least `1s`. Days, weeks and months (`1d`, `2w`, `3mo`) keep the local time in `timezone`, whereas `24h` is elapsed time. Months need `start_at` or `anchor`.
              * @example 90s
              * @example 1h30m
              */
@@ -5272,7 +5297,7 @@ export interface components {
              */
             end_at?: string | null;
             /**
-             * @description The interval between runs, at least `1s`.
+             * @description The interval between runs, at least `1s`. Days, weeks and months (`1d`, `2w`, `3mo`) keep the local time in `timezone`, whereas `24h` is elapsed time. Months need `start_at` or `anchor`.
              * @example 90s
              * @example 1h30m
              */
@@ -5448,7 +5473,7 @@ export interface components {
             flow?: string | null;
             /** @description How the task is doing. */
             health: components["schemas"]["Health"];
-            /** @description How much run history the task keeps. */
+            /** @description How much run history the task keeps. If it is set, a finished task is kept at least that long. */
             history?: components["schemas"]["History"] | null;
             /** @description The task's id, unique in its namespace. */
             id: string;
@@ -5492,7 +5517,7 @@ export interface components {
             owner?: string | null;
             /** @description The current pause; null if the task is not paused. */
             paused: components["schemas"]["Pause"] | null;
-            /** @description Runs the task once for each day, business day, week or month. */
+            /** @description Runs the task once for each hour, day, business day, week or month. */
             period?: components["schemas"]["PeriodPolicy"] | null;
             /** @description Runs that a client requested and that have had no attempt yet. */
             queued: components["schemas"]["QueuedRun"][];
@@ -5608,7 +5633,7 @@ export interface components {
             flow?: string | null;
             /** @description The value of `xcron-task-id`. If a task has this id, `***` stands for its secret values. Default: `test`. */
             id?: string | null;
-            /** @description Runs the task once for each day, business day, week or month. */
+            /** @description Runs the task once for each hour, day, business day, week or month. */
             period?: components["schemas"]["PeriodPolicy"] | null;
             /** @description The schedule whose time zone and calendar the placeholders use. The due time is now. */
             schedule?: components["schemas"]["Schedule"] | null;
@@ -6745,7 +6770,40 @@ export interface operations {
     };
     audit: {
         parameters: {
-            query?: never;
+            query?: {
+                /**
+                 * @description Only entries of this kind.
+                 * @example change
+                 */
+                kind?: components["schemas"]["AuditKind"];
+                /** @description Only entries whose `who` contains this text, in any case. */
+                who?: string;
+                /** @description Only entries of the task with this id. */
+                task?: string;
+                /** @description Only entries of this namespace. */
+                in_namespace?: string;
+                /** @description Only entries that contain this text, in any case. */
+                search?: string;
+                /** @description Only entries of the node with this name, or whose id starts with this text. */
+                node?: string;
+                /**
+                 * @description Only entries at or after this time.
+                 * @example 2026-01-01T00:00:00Z
+                 */
+                since?: string;
+                /**
+                 * @description Only entries before this time.
+                 * @example 2100-01-01T00:00:00Z
+                 */
+                until?: string;
+                /**
+                 * @description The maximum number of entries on the page. Defaults to 50.
+                 * @example 2
+                 */
+                page_size?: number;
+                /** @description The `next_page_token` of the previous page. */
+                page_token?: string;
+            };
             header?: never;
             path?: never;
             cookie?: never;
@@ -6755,6 +6813,8 @@ export interface operations {
             /** @description OK */
             200: {
                 headers: {
+                    /** @description The path of the next page (`rel="next"`), if there is one. */
+                    Link?: string;
                     [name: string]: unknown;
                 };
                 content: {
@@ -12215,7 +12275,7 @@ export interface operations {
             path: {
                 /**
                  * @description The task id.
-                 * @example clearing
+                 * @example order-4711
                  */
                 id: string;
             };

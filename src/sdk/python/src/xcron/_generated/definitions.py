@@ -80,8 +80,8 @@ History = TypedDict("History", {"for": NotRequired[str | timedelta | None], "max
 
 
 class Needs(TypedDict):
-    """Makes each period wait for other tasks, until all their periods that share a date with it have succeeded or
-    been resolved. For example, a month waits for all its days."""
+    """Makes each period wait for other tasks, until all their periods that overlap it have succeeded or been
+    resolved. For example, a month waits for all its days, and a day for all its hours."""
 
     alert_after: NotRequired[str | timedelta | None]
     """Report the wait as a failure once both the waiting period and the period it needs have been due for this long.
@@ -123,8 +123,8 @@ HistoryPatch = TypedDict(
 
 
 class NeedsPatch(TypedDict):
-    """Makes each period wait for other tasks, until all their periods that share a date with it have succeeded or
-    been resolved. For example, a month waits for all its days."""
+    """Makes each period wait for other tasks, until all their periods that overlap it have succeeded or been
+    resolved. For example, a month waits for all its days, and a day for all its hours."""
 
     alert_after: NotRequired[str | timedelta | None]
     """Report the wait as a failure once both the waiting period and the period it needs have been due for this long.
@@ -202,7 +202,7 @@ class Progress(TypedDict):
 
 NotifyOn: TypeAlias = Literal["delivered", "failed", "skipped"]
 """A verdict that `on_result` can be notified of. A cancelled run has no notification."""
-PeriodUnit: TypeAlias = Literal["day", "business_day", "week", "month"]
+PeriodUnit: TypeAlias = Literal["day", "business_day", "week", "month", "hour"]
 """The length of a period."""
 
 
@@ -258,41 +258,43 @@ class OnResultPatch(TypedDict):
 
 
 class PeriodPolicy(TypedDict):
-    """Runs the task once for each day, business day, week or month. The schedule decides only when each period's run
-    starts."""
+    """Runs the task once for each hour, day, business day, week or month. The schedule decides only when each
+    period's run starts."""
 
     catch_up: NotRequired[int | None]
     """The maximum number of periods that one due time starts, for example after an outage, from 1 to 1,000. Older
-    periods become `missed`. Default: 31."""
+    periods become `missed`. Default: 31, or 744 for hours."""
     first: NotRequired[str | None]
-    """The label of the first period to process, at most ten years back or one year ahead. Can be corrected until the
-    task has opened its first period, that is, recorded it as due. Default: the period of the first due time."""
+    """The label of the first period to process, at most ten years back (for hours, one) or one year ahead. Can be
+    corrected until the task has opened its first period, that is, recorded it as due. Default: the period of the
+    first due time."""
     in_order: NotRequired[bool]
     """Whether a period waits until all earlier periods have succeeded or been resolved. Default: `false`."""
     offset: NotRequired[int | None]
     """Which period a run processes, from -31 to 0. With -1 (default), a daily run on 3 March processes 2 March. With
     0, a run processes the latest period that has begun."""
     unit: PeriodUnit
-    """`day`, `business_day`, `week` or `month`, in the schedule's time zone. It cannot be changed."""
+    """`hour`, `day`, `business_day`, `week` or `month`, in the schedule's time zone. It cannot be changed."""
 
 
 class PeriodPolicyPatch(TypedDict):
-    """Runs the task once for each day, business day, week or month. The schedule decides only when each period's run
-    starts."""
+    """Runs the task once for each hour, day, business day, week or month. The schedule decides only when each
+    period's run starts."""
 
     catch_up: NotRequired[int | None]
     """The maximum number of periods that one due time starts, for example after an outage, from 1 to 1,000. Older
-    periods become `missed`. Default: 31."""
+    periods become `missed`. Default: 31, or 744 for hours."""
     first: NotRequired[str | None]
-    """The label of the first period to process, at most ten years back or one year ahead. Can be corrected until the
-    task has opened its first period, that is, recorded it as due. Default: the period of the first due time."""
+    """The label of the first period to process, at most ten years back (for hours, one) or one year ahead. Can be
+    corrected until the task has opened its first period, that is, recorded it as due. Default: the period of the
+    first due time."""
     in_order: NotRequired[bool]
     """Whether a period waits until all earlier periods have succeeded or been resolved. Default: `false`."""
     offset: NotRequired[int | None]
     """Which period a run processes, from -31 to 0. With -1 (default), a daily run on 3 March processes 2 March. With
     0, a run processes the latest period that has begun."""
     unit: NotRequired[PeriodUnit]
-    """`day`, `business_day`, `week` or `month`, in the schedule's time zone. It cannot be changed."""
+    """`hour`, `day`, `business_day`, `week` or `month`, in the schedule's time zone. It cannot be changed."""
 
 
 class SchedulePatch(TypedDict):
@@ -317,7 +319,8 @@ class SchedulePatch(TypedDict):
     end_at: NotRequired[str | datetime | None]
     """No runs at or after this time. Recurring schedules only."""
     every: NotRequired[str | timedelta | None]
-    """The interval between runs, at least `1s`."""
+    """The interval between runs, at least `1s`. Days, weeks and months (`1d`, `2w`, `3mo`) keep the local time in
+    `timezone`, whereas `24h` is elapsed time. Months need `start_at` or `anchor`."""
     exclude: NotRequired[Sequence[Exclusion] | None]
     """Times at which the task does not run, up to 32 entries. Recurring schedules only."""
     fixed_delay: NotRequired[bool | None]
@@ -447,7 +450,7 @@ class Definition(TypedDict):
     """The flow whose rate and concurrency limits this task shares with other tasks. Default: the limits of the
     callback's target."""
     history: NotRequired[History | None]
-    """How much run history the task keeps."""
+    """How much run history the task keeps. If it is set, a finished task is kept at least that long."""
     labels: NotRequired[Mapping[str, str]]
     """Up to 8 labels to filter by, such as `{"team":"billing"}`. Keys and values have up to 63 characters, and no
     `=`."""
@@ -467,7 +470,7 @@ class Definition(TypedDict):
     """The name of whatever manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of
     its own owner."""
     period: NotRequired[PeriodPolicy | None]
-    """Runs the task once for each day, business day, week or month."""
+    """Runs the task once for each hour, day, business day, week or month."""
     retention: NotRequired[str | timedelta | None]
     """How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`."""
     retry: NotRequired[RetryPreset | Retry | None]
@@ -490,7 +493,7 @@ class NewTask(TypedDict):
     """The flow whose rate and concurrency limits this task shares with other tasks. Default: the limits of the
     callback's target."""
     history: NotRequired[History | None]
-    """How much run history the task keeps."""
+    """How much run history the task keeps. If it is set, a finished task is kept at least that long."""
     id: NotRequired[str | None]
     """Your id for the task, unique in its namespace: 1 to 64 letters, digits and `._:-`, but not `.` or `..`.
     Default: a generated UUID."""
@@ -519,7 +522,7 @@ class NewTask(TypedDict):
     paused: NotRequired[PauseRequest | None]
     """Create the task paused. `true` is short for `{}`."""
     period: NotRequired[PeriodPolicy | None]
-    """Runs the task once for each day, business day, week or month."""
+    """Runs the task once for each hour, day, business day, week or month."""
     progress: NotRequired[Progress | None]
     """The progress that an imported task had made in its previous cluster. Set by `xcron import`. Such a copy keeps
     its body and its due times, so `template` and `anchor` get no default."""
@@ -546,7 +549,7 @@ class DefinitionPatch(TypedDict):
     """The flow whose rate and concurrency limits this task shares with other tasks. Default: the limits of the
     callback's target."""
     history: NotRequired[HistoryPatch | None]
-    """How much run history the task keeps."""
+    """How much run history the task keeps. If it is set, a finished task is kept at least that long."""
     labels: NotRequired[Mapping[str, str | None] | None]
     """Up to 8 labels to filter by, such as `{"team":"billing"}`. Keys and values have up to 63 characters, and no
     `=`."""
@@ -568,7 +571,7 @@ class DefinitionPatch(TypedDict):
     """The name of whatever manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of
     its own owner."""
     period: NotRequired[PeriodPolicyPatch | None]
-    """Runs the task once for each day, business day, week or month."""
+    """Runs the task once for each hour, day, business day, week or month."""
     retention: NotRequired[str | timedelta | None]
     """How long a finished task is kept, up to `365d`. Default: the setting `retention_secs`."""
     retry: NotRequired[RetryPreset | RetryPatch | None]

@@ -91,7 +91,8 @@ class Schedule(TypedDict):
     end_at: NotRequired[str | datetime | None]
     """No runs at or after this time. Recurring schedules only."""
     every: NotRequired[str | timedelta | None]
-    """The interval between runs, at least `1s`."""
+    """The interval between runs, at least `1s`. Days, weeks and months (`1d`, `2w`, `3mo`) keep the local time in
+    `timezone`, whereas `24h` is elapsed time. Months need `start_at` or `anchor`."""
     exclude: NotRequired[Sequence[Exclusion] | None]
     """Times at which the task does not run, up to 32 entries. Recurring schedules only."""
     fixed_delay: NotRequired[bool | None]

@@ -501,7 +501,7 @@ class Task(TypedDict):
     health: Health
     """How the task is doing."""
     history: NotRequired[History | None]
-    """How much run history the task keeps."""
+    """How much run history the task keeps. If it is set, a finished task is kept at least that long."""
     id: str
     """The task's id, unique in its namespace."""
     labels: NotRequired[dict[str, str]]
@@ -538,7 +538,7 @@ class Task(TypedDict):
     paused: Pause | None
     """The current pause; null if the task is not paused."""
     period: NotRequired[PeriodPolicy | None]
-    """Runs the task once for each day, business day, week or month."""
+    """Runs the task once for each hour, day, business day, week or month."""
     queued: list[QueuedRun]
     """Runs that a client requested and that have had no attempt yet."""
     retention: NotRequired[str | None]
