@@ -37,7 +37,8 @@ def tenant(opened: World, name: str, monkeypatch: pytest.MonkeyPatch) -> Iterato
 def open_timers(world: World, database: Callable[[], Any], **options: Any) -> xcron.Timers:
     """Returns timers without a background thread, whose tasks do not come due during the tests."""
     options = {"url": f"{world.url}/tenants", "sign_with": "shop", "reconcile_every": HOUR, **options}
-    with xcron.Timers(xcron.Client(world.nodes[0].url, namespace="tenants"), database, **options) as timers:
+    client = xcron.Client(world.nodes[0].url, namespace="tenants")
+    with xcron.Timers(client, database, timeout=PATIENCE, **options) as timers:
         return timers
 
 

@@ -73,8 +73,10 @@ async function close(driver: DriverConnection): Promise<void> {
   }
 
   // `end` prevents an error event. By itself, it would wait for the server.
-  void Promise.allSettled([driver.end?.()]);
+  const ended = Promise.resolve(driver.end?.());
   socket.destroy();
+  // Knex would hand the connection out again until it has seen the socket close.
+  await endsWithin(ended, CANCEL_MAX_MS);
 }
 
 async function cancelStatement({ host, port, processID, secretKey }: DriverConnection, wire: Wire): Promise<void> {
