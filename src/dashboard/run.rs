@@ -427,9 +427,9 @@ impl RunPage<'_> {
     }
 
     /// The JSON body that the run has sent, if [`Self::has_request`].
-    fn body(&self) -> Option<&xcron_types::json::RawJson> {
-        let own_body = self.outcome().and_then(|outcome| outcome.body.as_ref());
-        own_body.or(self.task.definition.callback.body.as_ref())
+    fn body(&self) -> Option<String> {
+        let own_body = self.outcome().and_then(|outcome| outcome.body.clone());
+        own_body.or_else(|| self.task.definition.callback.body.as_ref().map(ToString::to_string))
     }
 
     fn is_running(&self, attempt: &Attempt) -> bool {

@@ -178,7 +178,12 @@ impl Tasks for FakeTasks {
             match decide_with(&request, self, moment, Sends::unknown(0)) {
                 Ok(Decision::Already(written)) => Ok(written),
                 Ok(Decision::Propose(_, written)) => {
-                    self.seen.written.lock().push(request);
+                    // Tests of revisions check the editor.
+                    let intent = match request.intent {
+                        Intent::By(edit, _) => *edit,
+                        intent => intent,
+                    };
+                    self.seen.written.lock().push(Write { intent, ..request });
                     Ok(written)
                 }
                 Err(Undecided::Rejected(rejection)) => Err(Failed::Rejected(rejection)),

@@ -170,7 +170,7 @@ pub struct EditQuery {
     pub open_runs: Option<OpenRuns>,
     /// The reason for the edit, in up to 256 characters. A recurring task keeps it with the new revision.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    #[schemars(example = &"agreed")]
+    #[schemars(extend("examples" = []))]
     pub note: Option<String>,
 }
 

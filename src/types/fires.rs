@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::common::{Label, MissingGroup, Page};
-use crate::json::{Bounded, RawJson, Timestamp};
+use crate::json::{Bounded, Timestamp};
 use crate::limits::{REDRIVES_MAX, URL_BYTES_MAX};
 use crate::named_enum;
 use crate::problem::Code;
@@ -58,9 +58,9 @@ pub struct FireInProgress {
     /// When the next attempt is due.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retry_at: Option<Timestamp>,
-    /// The body that the run has instead of the task's.
+    /// The JSON text that the run has as its body, instead of the task's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub body: Option<RawJson>,
+    pub body: Option<String>,
     /// The note that was given with `body`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,

@@ -14,7 +14,6 @@ use crate::task::schedule::look_up_zone;
 use crate::{complain, print};
 use xcron_client::Client;
 use xcron_types::fires::{Attempt, FireInProgress, FirePage};
-use xcron_types::json::RawJson;
 use xcron_types::text::escaped;
 use xcron_types::v1::Outcome;
 
@@ -134,7 +133,7 @@ fn heading(run: &FireInProgress, times: &Times) -> String {
     format!(
         "run due {}{}: {}{}",
         times.format(run.due_at),
-        own_body(run.body.as_ref(), run.note.as_deref()).concat(),
+        own_body(run.body.as_deref(), run.note.as_deref()).concat(),
         run.status,
         next.unwrap_or_default()
     )
@@ -151,8 +150,8 @@ pub(super) fn print_latest(show: Show, task: &[u8], zone: Option<&str>) -> anyho
 }
 
 /// The lines that describe a run's own body and its note. Most runs have neither.
-fn own_body(body: Option<&RawJson>, note: Option<&str>) -> Vec<String> {
-    let body = body.map(|body| format!(" with body {}", escaped(body.as_str())));
+fn own_body(body: Option<&str>, note: Option<&str>) -> Vec<String> {
+    let body = body.map(|body| format!(" with body {}", escaped(body)));
     let note = note.map(|note| format!(" ({})", escaped(note)));
     body.into_iter().chain(note).collect()
 }
@@ -167,7 +166,7 @@ fn due(run: &Fire, times: &Times) -> Vec<String> {
     match run.outcome.dues {
         0 | 1 => [
             vec![due],
-            own_body(run.outcome.body.as_ref(), run.outcome.note.as_deref()),
+            own_body(run.outcome.body.as_deref(), run.outcome.note.as_deref()),
         ]
         .concat(),
         dues => vec![format!("{due} and {} after it", dues - 1)],

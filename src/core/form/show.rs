@@ -317,7 +317,7 @@ pub fn tracked_outcome(ended: &Outcome, task: TaskKey, state: &TaskState) -> api
     let mut shown = outcome(ended, task);
     shown.period = ended.fire.trigger.period().map(PeriodRun::label);
     if let Some(body) = state.own_body(ended.fire) {
-        shown.body = body.shown();
+        shown.body = Some(body.json.clone());
         shown.note.clone_from(&body.note);
     }
     shown.open = state.is_open_failure(ended);

@@ -38,11 +38,6 @@ pub struct KeptBody {
 }
 
 impl RunBody {
-    /// The body as the API shows it.
-    pub fn shown(&self) -> Option<RawJson> {
-        self.json.parse().ok()
-    }
-
     fn bytes(&self) -> usize {
         OVERHEAD_BYTES + self.json.len() + self.note.as_ref().map_or(0, String::len)
     }
@@ -60,7 +55,7 @@ fn total_bytes<'b>(bodies: impl IntoIterator<Item = &'b KeptBody>) -> usize {
 
 /// Whether a task could have these bodies, which come from an import, for its `unfinished` and failed runs.
 pub(super) fn are_valid(bodies: &[KeptBody], unfinished: impl Iterator<Item = FireKey>) -> bool {
-    let is_valid = |kept: &KeptBody| kept.fire.trigger == Trigger::OwnBody && kept.body.shown().is_some();
+    let is_valid = |kept: &KeptBody| kept.fire.trigger == Trigger::OwnBody && kept.body.json.parse::<RawJson>().is_ok();
     let mut with_own_body = unfinished.filter(FireKey::has_own_body);
 
     total_bytes(bodies) <= BODIES_BYTES_MAX

@@ -20,7 +20,6 @@ use xcron_cluster::router::{self, Consistency, DueCursor, EndedFire};
 use xcron_core::form::{details, show};
 use xcron_core::secondary_index;
 use xcron_core::target::Target;
-use xcron_core::task::run_body::RunBody;
 use xcron_core::task::{AttemptRecord, Phase, TaskState, TaskView, Verdict};
 use xcron_types::common::{Label, PageQuery};
 use xcron_types::failures::OpenQuery;
@@ -104,7 +103,7 @@ fn in_progress(
 ) -> FireInProgress {
     let own_body = state.own_body(live.fire);
     FireInProgress {
-        body: own_body.and_then(RunBody::shown),
+        body: own_body.map(|body| body.json.clone()),
         note: own_body.and_then(|body| body.note.clone()),
         fire_id: live.fire.id(id.key(), *revision).to_string(),
         due_at: Timestamp::from_millis(live.fire.due_ms),

@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::json::{RawJson, Timestamp};
+use crate::json::Timestamp;
 use crate::named_enum;
 use crate::task::Verdict;
 
@@ -55,9 +55,9 @@ pub struct Outcome {
     /// The label of the run's period, if the task has `period`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub period: Option<String>,
-    /// The body that the run has instead of the task's.
+    /// The JSON text that the run has as its body, instead of the task's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub body: Option<RawJson>,
+    pub body: Option<String>,
     /// The note that was given with `body`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,

@@ -37,7 +37,7 @@ async fn a_restored_cluster_says_who_edited_the_clearing_and_puts_it_back() {
     // It is due every second, so a day that a rollback had reopened would be cleared again at once.
     let clearing = json!({
         "schedule": {"cron": "* * * * * *", "timezone": "UTC"},
-        "period": "day",
+        "period": {"unit": "day"},
         "callback": {"url": sink.url("/ok"), "body": {"day": "{{period}}"}},
     });
     call(&mut cluster.client(0), Method::PUT, "/v1/tasks/clearing", clearing).await;

@@ -66,7 +66,8 @@ async fn a_write_that_changes_nothing_and_a_timer_leave_no_record() {
 async fn a_rollback_to_a_later_hour_does_not_clear_the_day_again() {
     let shop = Shop::open().await;
     let schedule = json!({"cron": "0 3 * * *", "timezone": "UTC"});
-    shop.put("t", json!({"schedule": schedule, "period": "day"})).await;
+    shop.put("t", json!({"schedule": schedule, "period": {"unit": "day"}}))
+        .await;
     shop.send(Method::PATCH, "tasks/t", json!({"schedule": {"cron": "0 1 * * *"}}))
         .await;
     assert_eq!(shop.advance(2 * 60).await.len(), 1);

@@ -12,7 +12,7 @@ impl Shop {
             "schedule": {"cron": "0 1 * * *", "timezone": "UTC"},
             "callback": {"url": self.sink.url(path), "body": body},
             "retry": {"max_attempts": 2},
-            "period": period,
+            "period": period.map(|unit| json!({"unit": unit})),
         });
         self.put("t", task).await;
     }

@@ -303,7 +303,7 @@ fn the_runs_of_a_line_keep_their_bytes() {
     let line = ReadLine::from_json(line.as_bytes()).expect("a line");
     assert_eq!(
         line.runs.as_deref(),
-        Some("AQAAAgIAAQAAAAAAAAABgOLm96w0AAACAQGA3ov6rDQFAQAAAYCFi/asNAAAAQEBAQUBgIWL9qw0AAA=")
+        Some("AQAAAgIAAQAAAAAAAAABgOLm96w0AAACAQGA3ov6rDQFAQAAAYCFi/asNAAAAQEBAQUBgIWL9qw0AAAA")
     );
 }
 

@@ -1,3 +1,5 @@
+//! The record of edits is bounded, has no secrets, and keeps its bytes.
+
 use super::*;
 use crate::auxiliary::{AuxKind, AuxRow};
 use crate::op::{EncodedOps, Op, decode, join};

@@ -129,7 +129,7 @@ def test_a_run_with_a_body_enters_the_history(client, later):
     client.put_task("a", **later)
     client.run_task("a", body={"merchant": 42}, note="ticket")
     run = eventually(lambda: list(client.task_history("a")))[0]
-    assert (run["body"], run["note"]) == ({"merchant": 42}, "ticket")
+    assert (run["body"].replace(" ", ""), run["note"]) == ('{"merchant":42}', "ticket")
 
 
 def test_a_backfill_queues_past_runs(client, sink):

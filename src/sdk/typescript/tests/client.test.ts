@@ -117,7 +117,7 @@ test("a manual run can be identified", async () => {
 test("a run with a body is listed with it", async () => {
   await xcron.tasks.put("t", later);
   await xcron.tasks.run("t", { body: { merchant: 42 }, note: "ticket" });
-  expect(await finished("t")).toMatchObject([{ body: { merchant: 42 }, note: "ticket" }]);
+  expect(await finished("t")).toMatchObject([{ body: '{"merchant":42}', note: "ticket" }]);
 });
 
 test("a backfill's runs are listed", async () => {
