@@ -63,10 +63,10 @@ run_steps() {
         XCRON_TEST_STORE_STATUSES=2 step 'campaigns' rust_tests 2 "${options[@]}" --test it -- "${campaign_tests[@]}"
         step 'more rounds of kills and damage' rust_tests 4 "${options[@]}" --test it -- kill:: damage::
         XCRON_TEST_MACHINES=5 step 'five machines replaced in turn' rust_tests 4 "${options[@]}" --test it every_machine_is_replaced
-        if python3 -c 'import dateutil' 2>/dev/null; then
+        if python3 -c 'import dateutil, tzdata' 2>/dev/null; then
             step 'intervals against dateutil' python3 -B tests/intervals.py "$built/xcron"
         else
-            echo 'NOT RUN: tests/intervals.py needs python-dateutil'
+            echo 'NOT RUN: tests/intervals.py needs python-dateutil and tzdata'
         fi
         step 'simulation: seeds that once failed' "$built/xcron-sim" --regressions
         ;;

@@ -3,8 +3,9 @@
 
 Usage: tests/intervals.py PROGRAM [--seed NUMBER] [--count NUMBER]
 
-It needs the package python-dateutil. `dateutil` gives the local dates and times, and the machine's time zone database
-their offsets. A time that the clocks skip is due when the gap ends, and a repeated one at its first occurrence.
+It needs the packages python-dateutil, for the local dates and times, and tzdata, for their offsets. The version of
+tzdata must be the one that the node logs when it starts, because countries change their rules.
+A time that the clocks skip is due when the gap ends, and a repeated one at its first occurrence.
 """
 
 import argparse
@@ -22,7 +23,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
-from zoneinfo import ZoneInfo
+from zoneinfo import ZoneInfo, reset_tzpath
 
 from dateutil import rrule, tz
 from dateutil.relativedelta import relativedelta
@@ -130,6 +131,8 @@ def main() -> None:
     parser.add_argument("--seed", type=int, default=1)
     parser.add_argument("--count", type=int, default=1_000)
     arguments = parser.parse_args()
+    # Use the package tzdata, because the machine's database may be older.
+    reset_tzpath([])
 
     with socket.create_server(("127.0.0.1", 0)) as probe:
         port = probe.getsockname()[1]

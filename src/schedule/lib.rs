@@ -39,7 +39,7 @@ pub use dialect::{is_classic, other_meanings};
 pub use error::{CronError, Field, Problem};
 pub use line::split_timezone;
 pub use local::{LocalClock, Shift, local_time};
-pub use local_interval::{LocalInterval, Step};
+pub use local_interval::{LocalInterval, LocalStep};
 pub use missed::Missed;
 pub use mixed::{Excluded, Mixed};
 pub use seed::Seed;

@@ -17,21 +17,21 @@ const DUE_STEPS: u64 = 10;
 
 /// The distance between two due times. The count is at least 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Step {
+pub enum LocalStep {
     Days(u32),
     Months(u32),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalInterval {
-    pub(super) step: Step,
+    pub(super) step: LocalStep,
     pub(super) clock: LocalClock,
     /// The due time with the index 0, in milliseconds since the Unix epoch.
     pub(super) anchor_ms: u64,
 }
 
 impl LocalInterval {
-    pub fn new(step: Step, anchor_ms: u64, timezone: &str) -> Result<Self, CronError> {
+    pub fn new(step: LocalStep, anchor_ms: u64, timezone: &str) -> Result<Self, CronError> {
         Ok(Self {
             step,
             clock: LocalClock::new(timezone)?,
@@ -71,8 +71,8 @@ impl LocalInterval {
     fn index_after(&self, after_ms: u64) -> i64 {
         let after_ms = after_ms.min(CRON_MS_MAX);
         let mean_step_ms = match self.step {
-            Step::Days(days) => i64::from(days) * DAY_MS,
-            Step::Months(months) => i64::from(months).saturating_mul(MONTH_MS),
+            LocalStep::Days(days) => i64::from(days) * DAY_MS,
+            LocalStep::Months(months) => i64::from(months).saturating_mul(MONTH_MS),
         };
 
         // Clock changes and the lengths of months put the estimate off by less than two steps.
@@ -93,8 +93,8 @@ impl LocalInterval {
         steps::charge_search_budget(DUE_STEPS);
 
         let span = match self.step {
-            Step::Days(days) => Span::new().try_days(index.saturating_mul(days.max(1).into())),
-            Step::Months(months) => Span::new().try_months(index.saturating_mul(months.max(1).into())),
+            LocalStep::Days(days) => Span::new().try_days(index.saturating_mul(days.max(1).into())),
+            LocalStep::Months(months) => Span::new().try_months(index.saturating_mul(months.max(1).into())),
         };
         let Ok(local) = span.and_then(|span| self.local_anchor().checked_add(span)) else {
             return if index < 0 { 0 } else { u64::MAX };
@@ -116,7 +116,7 @@ mod tests {
     use xcron_types::instant::instant_ms;
     use xcron_types::task::Dialect;
 
-    fn local_dues(step: Step, anchor: &str, zone: &str) -> Vec<String> {
+    fn local_dues(step: LocalStep, anchor: &str, zone: &str) -> Vec<String> {
         let anchor_ms = instant_ms(anchor).expect("an instant");
         let interval = LocalInterval::new(step, anchor_ms, zone).expect("a zone");
         let dues = successors(interval.next_after(anchor_ms), |due_ms| interval.next_after(*due_ms));
@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn a_shorter_month_does_not_move_later_runs() {
         assert_eq!(
-            local_dues(Step::Months(1), "2027-01-31T09:00:00+01:00", "Europe/Berlin"),
+            local_dues(LocalStep::Months(1), "2027-01-31T09:00:00+01:00", "Europe/Berlin"),
             ["2027-02-28 09:00:00 +01:00 Sun", "2027-03-31 09:00:00 +02:00 Wed"]
         );
     }
@@ -134,7 +134,7 @@ mod tests {
     #[test]
     fn a_skipped_time_runs_when_the_gap_ends() {
         assert_eq!(
-            local_dues(Step::Days(1), "2027-03-27T02:30:00+01:00", "Europe/Berlin"),
+            local_dues(LocalStep::Days(1), "2027-03-27T02:30:00+01:00", "Europe/Berlin"),
             ["2027-03-28 03:00:00 +02:00 Sun", "2027-03-29 02:30:00 +02:00 Mon"]
         );
     }
@@ -142,21 +142,21 @@ mod tests {
     #[test]
     fn a_repeated_time_runs_once() {
         assert_eq!(
-            local_dues(Step::Days(1), "2027-10-30T02:30:00+02:00", "Europe/Berlin"),
+            local_dues(LocalStep::Days(1), "2027-10-30T02:30:00+02:00", "Europe/Berlin"),
             ["2027-10-31 02:30:00 +02:00 Sun", "2027-11-01 02:30:00 +01:00 Mon"]
         );
     }
 
     #[test]
     fn the_series_ends_with_the_year_9999() {
-        let interval = LocalInterval::new(Step::Months(960), 0, "Pacific/Kiritimati").expect("a zone");
+        let interval = LocalInterval::new(LocalStep::Months(960), 0, "Pacific/Kiritimati").expect("a zone");
         assert_eq!([CRON_MS_MAX, u64::MAX].map(|ms| interval.next_after(ms)), [None; 2]);
     }
 
     proptest! {
         #[test]
         fn missed_runs_are_counted_as_by_steps(
-            step in prop_oneof![(1..20_u32).prop_map(Step::Days), (1..4_u32).prop_map(Step::Months)],
+            step in prop_oneof![(1..20_u32).prop_map(LocalStep::Days), (1..4_u32).prop_map(LocalStep::Months)],
             anchor_secs in 1_700_000_000..1_900_000_000_u64,
             span_days in 0..400_u64,
             has_exclusion: bool,

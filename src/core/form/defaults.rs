@@ -7,8 +7,7 @@
 //! leader for a patch. The accepting node reads the task only if [`Defaults::of`] finds something to decide.
 
 use crate::form::interval;
-use crate::form::json::value_at;
-use crate::form::replace::is_written_back;
+use crate::form::json::{is_written_back, value_at};
 use crate::task::{Bounds, Definition, Schedule};
 use crate::template;
 use xcron_schedule::{Seed, Series};

@@ -1,7 +1,7 @@
 //! Refuses the options that cannot work with `schedule.fixed_delay`, each by its name and with the reason.
 
 use crate::task::{Definition, Misfire, Overlap, Schedule};
-use xcron_schedule::Step;
+use xcron_schedule::LocalStep;
 use xcron_types::json::{Invalid, malformed};
 use xcron_types::v1 as api;
 
@@ -59,7 +59,7 @@ pub(super) fn is_possible_for(definition: &Definition) -> bool {
         definition.schedule,
         Schedule::Every { anchor_ms: None, .. }
             | Schedule::EveryLocal {
-                step: Step::Days(_),
+                step: LocalStep::Days(_),
                 anchor_ms: None,
                 ..
             }

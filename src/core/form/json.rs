@@ -49,3 +49,8 @@ pub fn value_at<'j>(object: &'j str, path: &str) -> Option<&'j str> {
         fields(object.as_bytes()).get(name).map(|raw| raw.get())
     })
 }
+
+/// Whether a body may be an edited response. Every response has `delivery`, which few people write themselves.
+pub(crate) fn is_written_back(body: &str) -> bool {
+    value_at(body, "delivery").is_some()
+}

@@ -5,18 +5,13 @@
 //! or the body contradicts it. `null` always removes a field.
 
 use crate::form::error::DefinitionError;
-use crate::form::json::value_at;
+use crate::form::json::{is_written_back, value_at};
 use crate::form::{fixed_delay, read, retry, show};
 use crate::task::{Definition, Delivery, Misfire, Overlap, Schedule};
 use crate::template::uses_last_success;
 use xcron_types::json::merge::merge;
 use xcron_types::json::{Invalid, malformed};
 use xcron_types::v1::LATER_FIELDS;
-
-/// Whether a body may be an edited response. Every response has `delivery`, which few people write themselves.
-pub(crate) fn is_written_back(body: &str) -> bool {
-    value_at(body, "delivery").is_some()
-}
 
 /// The revision in `body`, if that is certainly an edited response about the task `id`. Only a node sets that field.
 pub fn revision_of_response(id: &str, body: &str) -> Option<u32> {

@@ -1,16 +1,17 @@
 //! Checks the schedule of a task in a request, and converts it.
 
 use crate::form::callback::check_name;
+use crate::form::fixed_delay;
 use crate::form::range::{duration_within, integer_within};
-use crate::form::{fixed_delay, interval};
 use crate::task::{Bounds, CalendarUse, Dialect, Exclusion, Schedule};
 use xcron_schedule::{
-    Cron, CronError, DayChoice, LocalClock, Rhythm, Seed, Series, Timetable, is_classic, split_timezone,
+    Cron, CronError, DayChoice, LocalClock, LocalStep, Rhythm, Seed, Series, Timetable, is_classic, split_timezone,
 };
 use xcron_types::instant::Written;
-use xcron_types::json::{Fault, Invalid, ScheduleTime, malformed, must_be};
+use xcron_types::json::{Fault, Interval, Invalid, ScheduleTime, malformed, must_be};
 use xcron_types::limits::{
-    BUSINESS_DAYS_MAX, CRON_BYTES_MAX, EXCLUSIONS_MAX, INSTANT_MS_MAX, JITTER_MS_MAX, SCHEDULES_MAX, TIMEZONE_BYTES_MAX,
+    BUSINESS_DAYS_MAX, CRON_BYTES_MAX, EXCLUSIONS_MAX, INSTANT_MS_MAX, INTERVAL_MS_MIN, JITTER_MS_MAX, SCHEDULES_MAX,
+    TIMEZONE_BYTES_MAX,
 };
 use xcron_types::v1 as api;
 use xcron_types::v1::OnHoliday;
@@ -21,6 +22,8 @@ pub use crate::form::error::{ScheduleEnd, ScheduleError};
 pub const TIMEZONE_DEFAULT: &str = "UTC";
 /// Longest `after` and `every`, in milliseconds: about 80 years.
 pub const INTERVAL_MS_MAX: u64 = INSTANT_MS_MAX / 100;
+/// The longest interval in months, which is about as long as [`INTERVAL_MS_MAX`].
+const MONTHS_MAX: u32 = 960;
 
 /// What all parts of one schedule are read with.
 #[derive(Clone, Copy)]
@@ -144,7 +147,7 @@ fn kind(given: &api::Schedule, path: &str, outer: Reading<'_>) -> Result<Option<
         return Ok(Some(Schedule::After { after_ms }));
     }
     if let Some(every) = *every {
-        return interval::read(every, given, path, reading.zone, reading.start).map(Some);
+        return interval(every, given, path, reading).map(Some);
     }
     if let Some(line) = cron {
         let (expression, timezone) = cron_at(path, line, reading, false)?;
@@ -161,17 +164,64 @@ fn kind(given: &api::Schedule, path: &str, outer: Reading<'_>) -> Result<Option<
     Ok(Some(at_ms.map_or(Schedule::Manual, |at_ms| Schedule::Once { at_ms })))
 }
 
-pub(super) fn clock(zone: &str, path: &str) -> Result<LocalClock, Invalid> {
+/// Reads the interval `every` of the schedule or entry `given` at `path`.
+fn interval(every: Interval, given: &api::Schedule, path: &str, reading: Reading<'_>) -> Result<Schedule, Invalid> {
+    let Reading { zone, start, .. } = reading;
+    let length_ms = duration_within(
+        format_args!("{path}.every"),
+        every.duration(),
+        INTERVAL_MS_MIN..=INTERVAL_MS_MAX,
+    )?;
+    if given.fixed_delay == Some(true) {
+        return Ok(Schedule::Every {
+            interval_ms: length_ms.ok_or_else(|| bad("`schedule.fixed_delay` cannot count in months: write days"))?,
+            anchor_ms: Some(Series::FLOATING_ANCHOR),
+        });
+    }
+
+    let anchor_ms = instant_ms(given.anchor, path, "anchor", zone)?;
+    let origin = given.anchor.or(start);
+    let step = match every {
+        Interval::Days(days) if zone.is_some() => LocalStep::Days(days),
+        Interval::Months(1..=MONTHS_MAX) if origin.is_none() => {
+            return Err(bad(format!(
+                "`{path}.every` counts months from the first run: set `schedule.start_at` (--start-at) to its date and time"
+            )));
+        }
+        Interval::Months(months @ 1..=MONTHS_MAX) => LocalStep::Months(months),
+        _ => {
+            let too_many_months = || {
+                must_be(
+                    format_args!("{path}.every"),
+                    format_args!("from 1 to {MONTHS_MAX} months"),
+                )
+            };
+            let interval_ms = length_ms.ok_or_else(too_many_months)?;
+            return Ok(Schedule::Every { interval_ms, anchor_ms });
+        }
+    };
+
+    // Only the instant is stored, so every run would have the time at which the gap ends.
+    if let (Some(time @ ScheduleTime(Written::Local(local_ms))), Some(zone)) = (origin, zone)
+        && clock(zone, path)?.skips(local_ms)
+    {
+        return Err(bad(format!(
+            "`{path}.every` cannot count from {time}, which the clocks of {zone} skip: choose another time or date"
+        )));
+    }
+    Ok(Schedule::EveryLocal {
+        step,
+        anchor_ms,
+        timezone: zone.map(Into::into),
+    })
+}
+
+fn clock(zone: &str, path: &str) -> Result<LocalClock, Invalid> {
     LocalClock::new(zone).map_err(|error| bad(format!("`{path}.timezone`: {error}")))
 }
 
 /// The field `name` of the object at `path`.
-pub(super) fn instant_ms(
-    given: Option<ScheduleTime>,
-    path: &str,
-    name: &str,
-    zone: Option<&str>,
-) -> Result<Option<u64>, Invalid> {
+fn instant_ms(given: Option<ScheduleTime>, path: &str, name: &str, zone: Option<&str>) -> Result<Option<u64>, Invalid> {
     match (given.map(|time| time.0), zone) {
         (None, _) => Ok(None),
         (Some(Written::Absolute(at_ms)), _) => Ok(Some(at_ms)),
@@ -349,7 +399,7 @@ fn cause_of_end(timetable: Option<&Timetable>, bounds: &Bounds, after_ms: u64) -
     }
 }
 
-pub(super) fn bad(message: impl Into<String>) -> Invalid {
+fn bad(message: impl Into<String>) -> Invalid {
     Invalid::new(Fault::BadSchedule, message)
 }
 
@@ -418,4 +468,47 @@ fn series<'r>(expression: &str, names: &ScheduleNames<'_>, reading: Reading<'r>)
         return Err(bad(format!("`{line}` never matches: no date has this day and month")));
     }
     Ok((series, timezone))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::form::interval::for_previous_release;
+
+    fn schedule(json: &str) -> Result<Schedule, Invalid> {
+        from_spec(serde_json::from_str(json).expect("a schedule"), 0).map(|(schedule, _)| schedule)
+    }
+
+    #[test]
+    fn an_interval_that_cannot_be_counted_is_refused_with_its_cause() {
+        for (json, cause) in [
+            (r#"{"every":"1mo"}"#, "--start-at"),
+            (r#"{"any":[{"every":"1mo"}]}"#, "--start-at"),
+            (r#"{"every":"1mo","fixed_delay":true}"#, "cannot count in months"),
+            (r#"{"every":"81y","start_at":"2027-01-01T00:00:00Z"}"#, "960 months"),
+            (r#"{"every":"40000d","timezone":"UTC"}"#, "a duration from 1s"),
+            (
+                r#"{"every":"1d","timezone":"Europe/Berlin","start_at":"2027-03-28 02:30"}"#,
+                "skip",
+            ),
+        ] {
+            let message = schedule(json).expect_err(json).message;
+            assert!(message.contains(cause), "{json}: {message}");
+        }
+    }
+
+    #[test]
+    fn the_previous_release_gets_only_intervals_that_it_counts_alike() {
+        for (every, zone, is_accepted) in [
+            ("1d", "Asia/Shanghai", true),
+            ("24h", "Europe/Berlin", true),
+            ("1d", "Europe/Berlin", false),
+            ("1mo", "UTC", false),
+        ] {
+            let json = format!(r#"{{"every":"{every}","timezone":"{zone}","start_at":"2027-01-01"}}"#);
+            let mut schedule = schedule(&json).expect("valid");
+            assert_eq!(for_previous_release(&mut schedule).is_ok(), is_accepted, "{json}");
+            assert_eq!(schedule.has_local_interval(), !is_accepted, "{json}");
+        }
+    }
 }

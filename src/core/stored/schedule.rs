@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 
 use crate::task::{Exclusion, Schedule};
-use xcron_schedule::Step;
+use xcron_schedule::LocalStep;
 
 /// One schedule. Of a list it is the first; the others are a section of the task.
 #[derive(Clone, Serialize, Deserialize)]
@@ -85,8 +85,8 @@ impl<'a> From<&'a Schedule> for ScheduleV1<'a> {
                 timezone,
             } => Self::EveryLocal {
                 step: match *step {
-                    Step::Days(days) => StepV1::Days(days),
-                    Step::Months(months) => StepV1::Months(months),
+                    LocalStep::Days(days) => StepV1::Days(days),
+                    LocalStep::Months(months) => StepV1::Months(months),
                 },
                 anchor_ms: *anchor_ms,
                 timezone: timezone.as_deref().map(Cow::Borrowed),
@@ -114,8 +114,8 @@ impl From<ScheduleV1<'_>> for Schedule {
                 timezone,
             } => Self::EveryLocal {
                 step: match step {
-                    StepV1::Days(days) => Step::Days(days),
-                    StepV1::Months(months) => Step::Months(months),
+                    StepV1::Days(days) => LocalStep::Days(days),
+                    StepV1::Months(months) => LocalStep::Months(months),
                 },
                 anchor_ms,
                 timezone: timezone.map(Into::into),
@@ -157,7 +157,7 @@ mod tests {
 
     #[test]
     fn the_bytes_of_a_local_interval_are_frozen() {
-        for (step, ordinal) in [(Step::Days(14), 0), (Step::Months(14), 1)] {
+        for (step, ordinal) in [(LocalStep::Days(14), 0), (LocalStep::Months(14), 1)] {
             let schedule = Schedule::EveryLocal {
                 step,
                 anchor_ms: Some(300),

@@ -11,7 +11,7 @@ use crate::task::history::HistoryLimit;
 use crate::task::outset::InitialState;
 use crate::task::policy::Misfire;
 use xcron_schedule::{
-    Business, Calendar, Cron, CronError, DayChoice, Excluded, LocalInterval, Mixed, Rhythm, Seed, Series, Step,
+    Business, Calendar, Cron, CronError, DayChoice, Excluded, LocalInterval, LocalStep, Mixed, Rhythm, Seed, Series,
     Timetable, split_timezone,
 };
 use xcron_types::json::merge::canonical;
@@ -127,7 +127,7 @@ pub enum Schedule {
     },
     /// Again and again, so many calendar days or months apart, at the local time of the anchor.
     EveryLocal {
-        step: Step,
+        step: LocalStep,
         /// One of the due times, in milliseconds since the Unix epoch. `None`: they count from the creation of the task.
         anchor_ms: Option<u64>,
         /// IANA name of the zone. `None` means UTC.

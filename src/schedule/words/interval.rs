@@ -1,7 +1,7 @@
 //! Describes an interval of calendar days or months.
 
 use crate::words::{WEEKDAYS, chinese, ordinal};
-use crate::{LocalInterval, Step};
+use crate::{LocalInterval, LocalStep};
 use xcron_types::language::Language;
 
 /// Every month has this many days.
@@ -30,16 +30,18 @@ impl LocalInterval {
     }
 }
 
-fn english_days(step: Step, weekday: usize, day: u8) -> String {
+fn english_days(step: LocalStep, weekday: usize, day: u8) -> String {
     let every = |count: u32, unit: &str| match count {
         1 => format!("every {unit}"),
         _ => format!("every {count} {unit}s"),
     };
 
     match step {
-        Step::Days(days) if days.is_multiple_of(7) => format!("{} on {}", every(days / 7, "week"), WEEKDAYS[weekday]),
-        Step::Days(days) => every(days, "day"),
-        Step::Months(months) => {
+        LocalStep::Days(days) if days.is_multiple_of(7) => {
+            format!("{} on {}", every(days / 7, "week"), WEEKDAYS[weekday])
+        }
+        LocalStep::Days(days) => every(days, "day"),
+        LocalStep::Months(months) => {
             let fallback = if day > SHORTEST_MONTH_DAYS {
                 ", or the last day of a shorter month,"
             } else {
@@ -50,18 +52,18 @@ fn english_days(step: Step, weekday: usize, day: u8) -> String {
     }
 }
 
-fn chinese_days(step: Step, weekday: usize, day: u8) -> String {
+fn chinese_days(step: LocalStep, weekday: usize, day: u8) -> String {
     let every = |count: u32, unit: &str| match count {
         1 => format!("每{unit}"),
         _ => format!("每 {count} {unit}"),
     };
 
     match step {
-        Step::Days(days) if days.is_multiple_of(7) => {
+        LocalStep::Days(days) if days.is_multiple_of(7) => {
             format!("{}的{}", every(days / 7, "周"), chinese::WEEKDAYS[weekday])
         }
-        Step::Days(days) => every(days, "天"),
-        Step::Months(months) => {
+        LocalStep::Days(days) => every(days, "天"),
+        LocalStep::Months(months) => {
             let fallback = if day > SHORTEST_MONTH_DAYS {
                 "（当月没有这一天时为最后一天）"
             } else {

@@ -3,13 +3,15 @@
 use crate::failures::Setup;
 use crate::harness::command::ends;
 use crate::harness::node::Place;
-use crate::harness::sink::Sink;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_touch_of_a_sent_timer_says_so() {
     let setup = Setup::new().await;
-    let sink = Sink::start().await;
-    setup.types(&format!("task create --id t --after 1m --to {}", sink.url("/")), 0, "");
+    setup.types(
+        &format!("task create --id t --after 1m --to {}", setup.sink.url("/")),
+        0,
+        "",
+    );
     setup.advance("2m");
 
     setup.types("task touch t --after 1h", 4, "already sent");
@@ -23,7 +25,7 @@ async fn a_paused_target_is_not_called_a_flow() {
     setup.advance("1h");
 
     setup.types("task explain t", 0, "Its target http://127.0.0.1:9 has been paused");
-    setup.types("check", 1, "the task's target is paused");
+    setup.types("check --details", 1, "the task's target is paused");
 }
 
 #[tokio::test(flavor = "multi_thread")]
