@@ -354,6 +354,13 @@ fn basics(clock: Arc<dyn Clock>, entropy: Arc<dyn Entropy>) -> Basics {
     }
 }
 
+async fn stop_requested(stopped: oneshot::Receiver<()>) {
+    // If the sender was dropped, no stop will be requested.
+    if stopped.await.is_err() {
+        std::future::pending::<()>().await;
+    }
+}
+
 /// One run of a process, from its start to its end.
 async fn life(parts: Parts, is_ready: Arc<AtomicBool>, stopped: oneshot::Receiver<()>) -> Result<(), NodeError> {
     let Parts {
@@ -418,12 +425,7 @@ async fn life(parts: Parts, is_ready: Arc<AtomicBool>, stopped: oneshot::Receive
         })
     };
     let ready = move || is_ready.store(true, Ordering::SeqCst);
-    // If the sender was dropped, no stop will be requested.
-    let shutdown = async move {
-        if stopped.await.is_err() {
-            std::future::pending::<()>().await;
-        }
-    };
+    let shutdown = stop_requested(stopped);
     let listeners = node::Listeners { api, metrics: None };
     Box::pin(node::run(config, basics, shown, open, listeners, ready, shutdown)).await
 }

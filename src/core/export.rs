@@ -244,11 +244,7 @@ fn line<'a>(task: &'a Task, state: &'a TaskState, known_at_ms: Option<u64>) -> R
         spec.progress.get_or_insert_default().moved_from = stored.callback.moved_from().to_vec();
     }
     Ok(Line {
-        v: if stored.schedule.has_local_interval() {
-            LINE_V2
-        } else {
-            LINE_V1
-        },
+        v: line_version(task),
         task: spec,
         state: StateLine {
             life: life.name(),
@@ -273,6 +269,15 @@ fn line<'a>(task: &'a Task, state: &'a TaskState, known_at_ms: Option<u64>) -> R
         original,
         runs: encoded_runs(state),
     })
+}
+
+/// The lowest version of a line that can describe the task, so that earlier releases import all that they understand.
+fn line_version(task: &Task) -> u32 {
+    if task.definition.schedule.has_local_interval() {
+        LINE_V2
+    } else {
+        LINE_V1
+    }
 }
 
 /// `None` if the task has no past, like most timers.

@@ -240,7 +240,7 @@ async fn reword_if_sent(api: &ApiState, timeout: Option<Duration>, id: &TaskId, 
     {
         error.message = "the timer was already sent, so it cannot be postponed: to send it again as a new run, update \
                          its time with `restart=true` (--restart)"
-            .to_owned();
+            .into();
     }
     error
 }

@@ -404,6 +404,19 @@ struct EditOptions {
     editor: Editor,
 }
 
+impl EditOptions {
+    /// Adds the editor, unless this is a dry run, and the choice for unfinished runs to the `edit`.
+    fn wrap(self, api: &ApiState, mut edit: Intent) -> Intent {
+        if !self.write.is_dry_run {
+            edit = attributed(api, edit, self.editor);
+        }
+        match self.open_runs {
+            Some(choice) => Intent::WithOpenRuns(Box::new(edit), choice),
+            None => edit,
+        }
+    }
+}
+
 impl Input for EditOptions {
     fn describe(signature: &mut Signature) {
         WriteOptions::describe(signature);
@@ -438,16 +451,7 @@ async fn apply_edit(
         is_dry_run,
     } = options.write;
     check_editor(api, &options.editor)?;
-
-    let intent = if is_dry_run {
-        intent
-    } else {
-        attributed(api, intent, options.editor)
-    };
-    let intent = match options.open_runs {
-        Some(choice) => Intent::WithOpenRuns(Box::new(intent), choice),
-        None => intent,
-    };
+    let intent = options.wrap(api, intent);
     let verb_in_errors = "updated";
     if is_dry_run {
         return Box::pin(dry_run::simulate_write(

@@ -190,12 +190,7 @@ impl UnfinishedWork {
             Cause::Paused => ("paused", "the task is paused".into(), task_command("task resume")),
             Cause::FlowPaused(flow) => (
                 "flow_paused",
-                if flow.contains("://") {
-                    "the task's target is paused"
-                } else {
-                    "the task's flow is paused"
-                }
-                .into(),
+                paused_flow(flow).into(),
                 command(namespace, "flow resume", flow, ""),
             ),
             Cause::Held => (
@@ -247,6 +242,15 @@ impl UnfinishedWork {
             explanation,
             command,
         }
+    }
+}
+
+fn paused_flow(flow: &str) -> &'static str {
+    let is_target = flow.contains("://");
+    if is_target {
+        "the task's target is paused"
+    } else {
+        "the task's flow is paused"
     }
 }
 
