@@ -1654,6 +1654,46 @@ export interface paths {
         patch?: never;
         trace?: never;
     };
+    "/v1/tasks/{id}/revisions": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        /**
+         * List a task's edits
+         * @description A recurring task remembers its last 20 edits: who, when, the note, and what changed. Secrets are `***`.
+         */
+        get: operations["listRevisions"];
+        put?: never;
+        post?: never;
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
+    "/v1/tasks/{id}/rollback": {
+        parameters: {
+            query?: never;
+            header?: never;
+            path?: never;
+            cookie?: never;
+        };
+        get?: never;
+        put?: never;
+        /**
+         * Put an earlier revision back
+         * @description This is an edit like any other, and makes a new revision. Secrets keep their present values.
+         */
+        post: operations["rollbackTask"];
+        delete?: never;
+        options?: never;
+        head?: never;
+        patch?: never;
+        trace?: never;
+    };
     "/v1/tasks/{id}/run": {
         parameters: {
             query?: never;
@@ -1665,7 +1705,7 @@ export interface paths {
         put?: never;
         /**
          * Run a task now
-         * @description The run is in addition to the schedule, and works for paused and finished tasks too. Send an `Idempotency-Key` to make the request safe to retry. A task with `period` runs the named period, or else its oldest open one. For other tasks, `notes` warns if an earlier run is waiting for a retry, because both runs will be sent.
+         * @description The run is in addition to the schedule, and works for paused and finished tasks too. Send an `Idempotency-Key` to make the request safe to retry. A task with `period` runs the named period, or else its oldest open one. For other tasks, `notes` warns if an earlier run is waiting for a retry, because both runs will be sent. With `body`, any task runs once with that body, and its definition and periods stay as they are.
          */
         post: operations["runTask"];
         delete?: never;
@@ -2456,7 +2496,7 @@ export interface components {
             dry_run?: boolean | null;
             /** @description The tasks to act on. Empty strings and empty arrays are rejected, so that a forgotten value cannot select every task. */
             filter: components["schemas"]["Filter"];
-            /** @description For `pause`: the reason. */
+            /** @description For `pause` and `update`: the reason. */
             note?: string | null;
             /**
              * Format: date-time
@@ -3219,6 +3259,8 @@ export interface components {
             at: string;
             /** @description The number of attempts. */
             attempts: number;
+            /** @description The JSON text that the run has as its body, instead of the task's. */
+            body?: string | null;
             /** @description The details of a TLS, proxy or OAuth failure, such as `certificate_expired`. */
             cause?: string | null;
             /**
@@ -3236,6 +3278,8 @@ export interface components {
             in_doubt?: boolean;
             /** @description The task's namespace. */
             namespace: string;
+            /** @description The note that was given with `body`. */
+            note?: string | null;
             /** @description Why a retry by filter leaves the run alone. Absent if it retries the run. */
             omission?: components["schemas"]["OmissionCause"] | null;
             /** @description Whether the run is an open failure: its work is not done, and nobody has resolved it. Absent if false. */
@@ -3396,6 +3440,8 @@ export interface components {
             at: string;
             /** @description The number of attempts. */
             attempts: number;
+            /** @description The JSON text that the run has as its body, instead of the task's. */
+            body?: string | null;
             /** @description The details of a TLS, proxy or OAuth failure, such as `certificate_expired`. */
             cause?: string | null;
             /**
@@ -3413,6 +3459,8 @@ export interface components {
             in_doubt?: boolean;
             /** @description The latest attempts, oldest first. */
             log: components["schemas"]["Attempt"][];
+            /** @description The note that was given with `body`. */
+            note?: string | null;
             /** @description Whether the run is an open failure: its work is not done, and nobody has resolved it. Absent if false. */
             open?: boolean;
             /** @description The label of the run's period, if the task has `period`. */
@@ -3438,6 +3486,8 @@ export interface components {
         FireInProgress: {
             /** @description The number of attempts so far. */
             attempts: number;
+            /** @description The JSON text that the run has as its body, instead of the task's. */
+            body?: string | null;
             /**
              * Format: date-time
              * @description When the run was due.
@@ -3447,6 +3497,8 @@ export interface components {
             fire_id: string;
             /** @description The latest attempts, oldest first. */
             log: components["schemas"]["Attempt"][];
+            /** @description The note that was given with `body`. */
+            note?: string | null;
             /**
              * Format: date-time
              * @description When the next attempt is due.
@@ -4262,6 +4314,8 @@ export interface components {
             at: string;
             /** @description The number of attempts. */
             attempts: number;
+            /** @description The JSON text that the run has as its body, instead of the task's. */
+            body?: string | null;
             /** @description The details of a TLS, proxy or OAuth failure, such as `certificate_expired`. */
             cause?: string | null;
             /**
@@ -4277,6 +4331,8 @@ export interface components {
             http_status: number | null;
             /** @description Whether the run's job may have done some or all of its work. Check that before a retry. Absent if false. */
             in_doubt?: boolean;
+            /** @description The note that was given with `body`. */
+            note?: string | null;
             /** @description Whether the run is an open failure: its work is not done, and nobody has resolved it. Absent if false. */
             open?: boolean;
             /** @description The label of the run's period, if the task has `period`. */
@@ -4805,6 +4861,8 @@ export interface components {
             at: string;
             /** @description The number of attempts. */
             attempts: number;
+            /** @description The JSON text that the run has as its body, instead of the task's. */
+            body?: string | null;
             /** @description The details of a TLS, proxy or OAuth failure, such as `certificate_expired`. */
             cause?: string | null;
             /**
@@ -4820,6 +4878,8 @@ export interface components {
             http_status: number | null;
             /** @description The namespace of the task. */
             namespace: string;
+            /** @description The note that was given with `body`. */
+            note?: string | null;
             /** @description The label of the run's period, if the task has `period`. */
             period?: string | null;
             /** @description The reason for the verdict, such as `http_200`, `timeout` or `misfire`. */
@@ -5008,6 +5068,40 @@ export interface components {
             /** @description Whether any part of the last attempt may have left the node. */
             sent: boolean;
         };
+        /** @description One revision of a task, with the edit that made it. */
+        RevisionInfo: {
+            /**
+             * Format: date-time
+             * @description When the edit was made. Absent if the revision did not come from a remembered edit, like the first.
+             */
+            at?: string | null;
+            /** @description What the edit changed. A long value is cut, and shown as a string that ends with `...`. */
+            changes: components["schemas"]["FieldChange"][];
+            /** @description Whether the definition is still kept for a rollback. A large task keeps fewer definitions than edits. */
+            kept: boolean;
+            /** @description The edit's note. */
+            note?: string | null;
+            /** @description The number of further changes, for which there was no room. */
+            omitted_changes: number;
+            /** @description The revision's number. */
+            revision: number;
+            /** @description The revision that the edit put back, if it was a rollback. */
+            rollback_to?: number | null;
+            /** @description The name of the token that made the edit, as in the audit log. */
+            who?: string | null;
+        };
+        /** @description The revisions that a task remembers. */
+        RevisionList: {
+            /** @description The task's present revision. */
+            current: number;
+            /** @description Newest first: the last 20 edits, and the revisions that they replaced. Empty if no edit is remembered. */
+            revisions: components["schemas"]["RevisionInfo"][];
+        };
+        /** @description A request to put an earlier revision back. */
+        RollbackRequest: {
+            /** @description The revision whose definition the task gets. */
+            revision: number;
+        };
         /** @description A run of a task. */
         Run: {
             /** @description The number of attempts. */
@@ -5119,17 +5213,19 @@ export interface components {
          * @enum {string}
          */
         RunStatus: "running" | "retrying" | "finished";
-        /** @description Runs a task now. All fields but `identify` are for tasks with `period`. */
+        /** @description Runs a task now. `period`, `again`, `early` and `ignore_needs` are for tasks with `period`. */
         RunTaskRequest: {
             /** @description Run a period that has succeeded or was resolved once more, under a new `webhook-id`. Requires `note`. */
             again?: boolean | null;
+            /** @description JSON of up to 16 KiB that this run and its retries send instead of the task's body. The run processes no period, and does the work of no other run. */
+            body?: unknown;
             /** @description Allow running a period that is not due yet, or has not ended. */
             early?: boolean | null;
             /** @description Return the new run's id and due time, at the cost of one more read. Defaults to `false`. */
             identify?: boolean;
             /** @description Do not wait for the tasks in `needs`. Requires `note`. */
             ignore_needs?: boolean | null;
-            /** @description The reason for this run, which is stored with the period and in the audit log. */
+            /** @description The reason for this run, which is stored with its period or its body, and in the audit log. */
             note?: string | null;
             /** @description The label of the period to run. Default: the oldest period that has failed or was missed. */
             period?: string | null;
@@ -11324,6 +11420,8 @@ export interface operations {
                 dry_run?: boolean;
                 /** @description Keep or cancel all unfinished runs. By default, a new schedule cancels only those whose due times it does not include, and never a running job. Has no effect on a one-shot. */
                 open_runs?: components["schemas"]["OpenRuns"];
+                /** @description The reason for the edit, in up to 256 characters. A recurring task keeps it with the new revision. */
+                note?: string;
                 /**
                  * @description Create the task even if its id is reserved by a deleted task. The revision continues from that task's. Defaults to `false`.
                  * @example true
@@ -11642,6 +11740,8 @@ export interface operations {
                 dry_run?: boolean;
                 /** @description Keep or cancel all unfinished runs. By default, a new schedule cancels only those whose due times it does not include, and never a running job. Has no effect on a one-shot. */
                 open_runs?: components["schemas"]["OpenRuns"];
+                /** @description The reason for the edit, in up to 256 characters. A recurring task keeps it with the new revision. */
+                note?: string;
                 /**
                  * @description Allow a new run of a one-shot that was or may have been sent, and count `schedule.after` from now. Defaults to `false`.
                  * @example false
@@ -13313,6 +13413,228 @@ export interface operations {
                 };
             };
             /** @description `bad_schedule`: Invalid schedule */
+            422: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_many_requests`: Too many requests; `quota_exceeded`: Quota exceeded */
+            429: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `disk_reserve`: Disk nearly full */
+            507: {
+                headers: {
+                    /** @description How long to wait before a retry, in seconds. May be absent. */
+                    "Retry-After"?: number;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    listRevisions: {
+        parameters: {
+            query?: {
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: never;
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody?: never;
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["RevisionList"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `task_not_found`: Task not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            429: components["responses"]["Problem429"];
+            /** @description The request headers are too large */
+            431: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content?: never;
+            };
+            501: components["responses"]["Problem501"];
+            503: components["responses"]["Problem503"];
+            /** @description `unknown`: Outcome unknown */
+            504: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+        };
+    };
+    rollbackTask: {
+        parameters: {
+            query?: {
+                /**
+                 * @description Only validate the request, and explain when the task would run. Defaults to `false`.
+                 * @example true
+                 */
+                dry_run?: boolean;
+                /** @description Keep or cancel all unfinished runs. By default, a new schedule cancels only those whose due times it does not include, and never a running job. Has no effect on a one-shot. */
+                open_runs?: components["schemas"]["OpenRuns"];
+                /** @description The reason for the edit, in up to 256 characters. A recurring task keeps it with the new revision. */
+                note?: string;
+                /**
+                 * @description The namespace. Defaults to the token's namespace, or `default`.
+                 * @example default
+                 */
+                namespace?: string;
+            };
+            header?: {
+                /**
+                 * @description Apply the request only if the task still has this `ETag`.
+                 * @example *
+                 */
+                "If-Match"?: string;
+                /**
+                 * @description A unique string for this request. A retry with the same key is applied only once.
+                 * @example order-4711
+                 */
+                "Idempotency-Key"?: string;
+                /** @description With `true`, the task comes from an export, and is stored even if the node blocks its IP address. Except in a batch, or with a token that is restricted to one namespace, its `content_type` and headers may also exceed the limits for new tasks. */
+                "Xcron-Import"?: string;
+            };
+            path: {
+                /**
+                 * @description The task id.
+                 * @example clearing
+                 */
+                id: string;
+            };
+            cookie?: never;
+        };
+        requestBody: {
+            content: {
+                "application/json": components["schemas"]["RollbackRequest"];
+            };
+        };
+        responses: {
+            /** @description OK */
+            200: {
+                headers: {
+                    /** @description The task's revision, in quotes. */
+                    ETag?: string;
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/json": components["schemas"]["WriteResponse"];
+                };
+            };
+            400: components["responses"]["Problem400"];
+            401: components["responses"]["Problem401"];
+            403: components["responses"]["Problem403"];
+            /** @description `task_not_found`: Task not found; `not_found`: Path not found */
+            404: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            405: components["responses"]["Problem405"];
+            /** @description `request_timeout`: Request timeout */
+            408: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `finished`: Task is finished; `already_sent`: Callback may have been sent; `period_conflict`: Conflict with the ledger */
+            409: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `exists`: Task already exists; `outdated`: Revision mismatch */
+            412: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `too_large`: Request too large */
+            413: {
+                headers: {
+                    [name: string]: unknown;
+                };
+                content: {
+                    "application/problem+json": components["schemas"]["Problem"];
+                };
+            };
+            /** @description `bad_needs`: Invalid parent; `past`: Time is in the past; `bad_schedule`: Invalid schedule; `bad_url`: Invalid callback URL; `no_public_url`: No address for reports; `unknown_calendar`: Unknown calendar; `bad_template`: Invalid placeholder; `other_namespace`: Namespace mismatch */
             422: {
                 headers: {
                     [name: string]: unknown;

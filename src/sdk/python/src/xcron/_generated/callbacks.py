@@ -106,6 +106,8 @@ class ResultNotification(TypedDict):
     """When the outcome became final."""
     attempts: int
     """The number of attempts."""
+    body: NotRequired[str | None]
+    """The JSON text that the run has as its body, instead of the task's."""
     cause: NotRequired[str | None]
     """The details of a TLS, proxy or OAuth failure, such as `certificate_expired`."""
     due_at: str
@@ -118,6 +120,8 @@ class ResultNotification(TypedDict):
     """The status of the last response, or `null` if there was none."""
     namespace: str
     """The namespace of the task."""
+    note: NotRequired[str | None]
+    """The note that was given with `body`."""
     period: NotRequired[str | None]
     """The label of the run's period, if the task has `period`."""
     reason: str

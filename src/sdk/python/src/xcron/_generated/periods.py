@@ -1,6 +1,6 @@
 # Generated from xcron's OpenAPI document. To renew it: scripts/renew.sh
 from collections.abc import Sequence
-from typing import Literal, NotRequired, TypeAlias, TypedDict
+from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
 
 PeriodState: TypeAlias = Literal["waiting", "running", "failed", "missed", "succeeded", "resolved"]
 """The state of a period. `waiting` and `running` are in progress. `failed` and `missed` are open, and need
@@ -22,10 +22,13 @@ class PeriodWait(TypedDict):
 
 
 class RunTaskRequest(TypedDict):
-    """Runs a task now. All fields but `identify` are for tasks with `period`."""
+    """Runs a task now. `period`, `again`, `early` and `ignore_needs` are for tasks with `period`."""
 
     again: NotRequired[bool | None]
     """Run a period that has succeeded or was resolved once more, under a new `webhook-id`. Requires `note`."""
+    body: NotRequired[Any]
+    """JSON of up to 16 KiB that this run and its retries send instead of the task's body. The run processes no
+    period, and does the work of no other run."""
     early: NotRequired[bool | None]
     """Allow running a period that is not due yet, or has not ended."""
     identify: NotRequired[bool]
@@ -33,7 +36,7 @@ class RunTaskRequest(TypedDict):
     ignore_needs: NotRequired[bool | None]
     """Do not wait for the tasks in `needs`. Requires `note`."""
     note: NotRequired[str | None]
-    """The reason for this run, which is stored with the period and in the audit log."""
+    """The reason for this run, which is stored with its period or its body, and in the audit log."""
     period: NotRequired[str | None]
     """The label of the period to run. Default: the oldest period that has failed or was missed."""
 

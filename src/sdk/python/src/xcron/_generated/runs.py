@@ -282,6 +282,8 @@ class FailedFire(TypedDict):
     """When the outcome became final."""
     attempts: int
     """The number of attempts."""
+    body: NotRequired[str | None]
+    """The JSON text that the run has as its body, instead of the task's."""
     cause: NotRequired[str | None]
     """The details of a TLS, proxy or OAuth failure, such as `certificate_expired`."""
     due_at: str
@@ -296,6 +298,8 @@ class FailedFire(TypedDict):
     """Whether the run's job may have done some or all of its work. Check that before a retry. Absent if false."""
     namespace: str
     """The task's namespace."""
+    note: NotRequired[str | None]
+    """The note that was given with `body`."""
     omission: NotRequired[OmissionCause | None]
     """Why a retry by filter leaves the run alone. Absent if it retries the run."""
     open: NotRequired[bool]
@@ -345,6 +349,8 @@ class Fire(TypedDict):
     """When the outcome became final."""
     attempts: int
     """The number of attempts."""
+    body: NotRequired[str | None]
+    """The JSON text that the run has as its body, instead of the task's."""
     cause: NotRequired[str | None]
     """The details of a TLS, proxy or OAuth failure, such as `certificate_expired`."""
     due_at: str
@@ -359,6 +365,8 @@ class Fire(TypedDict):
     """Whether the run's job may have done some or all of its work. Check that before a retry. Absent if false."""
     log: list[Attempt]
     """The latest attempts, oldest first."""
+    note: NotRequired[str | None]
+    """The note that was given with `body`."""
     open: NotRequired[bool]
     """Whether the run is an open failure: its work is not done, and nobody has resolved it. Absent if false."""
     period: NotRequired[str | None]
@@ -386,12 +394,16 @@ class FireInProgress(TypedDict):
 
     attempts: int
     """The number of attempts so far."""
+    body: NotRequired[str | None]
+    """The JSON text that the run has as its body, instead of the task's."""
     due_at: str
     """When the run was due."""
     fire_id: str
     """The `webhook-id` of the run's callbacks."""
     log: list[Attempt]
     """The latest attempts, oldest first."""
+    note: NotRequired[str | None]
+    """The note that was given with `body`."""
     retry_at: NotRequired[str | None]
     """When the next attempt is due."""
     status: RunStatus

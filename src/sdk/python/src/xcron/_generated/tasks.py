@@ -403,6 +403,8 @@ class Outcome(TypedDict):
     """When the outcome became final."""
     attempts: int
     """The number of attempts."""
+    body: NotRequired[str | None]
+    """The JSON text that the run has as its body, instead of the task's."""
     cause: NotRequired[str | None]
     """The details of a TLS, proxy or OAuth failure, such as `certificate_expired`."""
     due_at: str
@@ -415,6 +417,8 @@ class Outcome(TypedDict):
     """The status of the last response, or `null` if there was none."""
     in_doubt: NotRequired[bool]
     """Whether the run's job may have done some or all of its work. Check that before a retry. Absent if false."""
+    note: NotRequired[str | None]
+    """The note that was given with `body`."""
     open: NotRequired[bool]
     """Whether the run is an open failure: its work is not done, and nobody has resolved it. Absent if false."""
     period: NotRequired[str | None]
