@@ -125,7 +125,7 @@ pub struct KnownRules([AtomicBool; ApplyRule::ALL.len()]);
 
 impl KnownRules {
     /// For a view without a log, such as that of a dry run.
-    pub(crate) fn current() -> &'static Self {
+    pub fn current() -> &'static Self {
         static CURRENT: KnownRules = KnownRules([const { AtomicBool::new(true) }; ApplyRule::ALL.len()]);
         &CURRENT
     }

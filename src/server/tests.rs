@@ -30,6 +30,7 @@ use xcron_cluster::router::{
 use xcron_core::access::{Scope, Token, TokenDigest};
 use xcron_core::apply::View;
 use xcron_core::directory::{Directory, Edit};
+use xcron_core::history::KnownRules;
 use xcron_core::intent::{
     Decision, Intent, Moment, Rejection, Request as Write, Sends, Undecided, Written, decide_with,
 };
@@ -144,6 +145,8 @@ pub(crate) struct FakeTasks {
     pub(crate) pause: Duration,
     /// Panic in the handler.
     pub(crate) broken: bool,
+    /// The group has recorded the end of the rolling upgrade.
+    pub(crate) is_upgraded: bool,
     pub(crate) seen: Arc<Seen>,
 }
 
@@ -158,6 +161,10 @@ impl View for FakeTasks {
     fn task(&self, key: TaskKey) -> Result<Option<Task>, Self::Error> {
         let view = self.view.as_ref().filter(|view| view.task.id.key() == key);
         Ok(view.map(|view| view.task.clone()))
+    }
+
+    fn known_rules(&self) -> Option<&KnownRules> {
+        self.is_upgraded.then_some(KnownRules::current())
     }
 }
 
