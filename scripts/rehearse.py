@@ -33,7 +33,9 @@ def backup(*arguments):
 
 def tasks(api):
     """Each line has a task's definition, revision and next due time."""
-    return set(xcron("export", "--api", api).splitlines())
+    export = xcron("export", "--api", api)
+    # The marks depend on the order of the lines, which differs with the number of groups.
+    return set(export.replace(',"first":true', "").replace(',"last":true', "").splitlines())
 
 
 with tempfile.TemporaryDirectory() as scratch, ThreadPoolExecutor() as pool:
