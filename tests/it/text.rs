@@ -165,6 +165,8 @@ async fn an_import_restores_control_characters_marks_and_what_exceeds_a_limit() 
     let long = "x".repeat(10 * CONTENT_TYPE_BYTES_MAX);
     let marked = export.lines().find(|line| line.contains("hush")).expect("its line");
     let mut line: Value = serde_json::from_str(marked).expect("JSON");
+    // The copies do not begin another export.
+    line["first"] = json!(false);
     line["task"]["callback"]["content_type"] = json!(long);
     line["task"]["id"] = json!("long");
     let mut paused = line.clone();
