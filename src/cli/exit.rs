@@ -165,6 +165,9 @@ fn advice(error: &Error) -> Option<String> {
         Error::Unknown { source, .. } => return advice(source),
         Error::Rejected { problem, .. } if is_reserved_id(problem) => problem_advice(&Code::Deleted)?,
         Error::Rejected { problem, .. } if needs_time_zone(problem) => "--timezone sets the zone",
+        Error::Rejected { problem, .. } if is_bad_interval(problem) => {
+            "an interval looks like --every 90s, or --every 2w --start-at '2100-01-08 09:00' --tz Europe/Berlin"
+        }
         Error::Rejected { problem, .. } => problem_advice(&problem.code)?,
         Error::NotSent { source, .. } if is_tls(source.as_ref()) => {
             "check that the node serves https with a certificate for this name; to trust its CA, pass --ca-file"
@@ -188,6 +191,10 @@ fn needs_time_zone(problem: &Problem) -> bool {
     let mut pointers = problem.errors.iter().map(|field| field.pointer.as_str());
     problem.code == Code::BadSchedule
         && pointers.any(|pointer| pointer.ends_with("/at") || pointer.ends_with("/timezone"))
+}
+
+fn is_bad_interval(problem: &Problem) -> bool {
+    problem.code == Code::BadSchedule && problem.errors.iter().any(|field| field.pointer.ends_with("/every"))
 }
 
 fn problem_advice(code: &Code) -> Option<&'static str> {
@@ -308,11 +315,12 @@ mod tests {
     }
 
     #[test]
-    fn advice_on_the_time_zone_follows_the_invalid_field() {
+    fn advice_on_a_schedule_follows_the_invalid_field() {
         for (pointer, expected) in [
             ("/schedule/any/0/timezone", "--timezone"),
             ("/schedule/at", "--timezone"),
             ("/schedule/cron", "cron next"),
+            ("/schedule/every", "--every"),
         ] {
             let mut problem = Box::new(Problem::new(Code::BadSchedule, "reworded"));
             problem.errors.push(FieldError {

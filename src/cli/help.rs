@@ -22,7 +22,7 @@ const COMMANDS: &Sections = &[
 const TASK_COMMANDS: &Sections = &[
     (
         "Everyday",
-        "create list show explain history logs update update-many move pause resume delete",
+        "create list show explain history logs update update-many move revisions rollback pause resume delete",
     ),
     ("Run", "run retry resolve cancel-run skip-next touch backfill"),
     ("Period", "periods ledgers purge-ledger"),
@@ -59,6 +59,19 @@ pub(super) fn arranged(xcron: Command) -> Command {
 fn with_grouped_subcommands(command: Command, groups: &Sections) -> Command {
     // A style prints as a terminal code: `{style}` turns it on, and `{style:#}` turns it off again.
     let style = *command.get_styles().get_header();
+
+    let is_listed = |name: &str| {
+        groups
+            .iter()
+            .any(|(_, names)| names.split(' ').any(|listed| listed == name))
+    };
+    for subcommand in command.get_subcommands().filter(|subcommand| !subcommand.is_hide_set()) {
+        debug_assert!(
+            is_listed(subcommand.get_name()),
+            "{} has no heading",
+            subcommand.get_name()
+        );
+    }
 
     let mut list = String::new();
     for (heading, names) in groups {

@@ -118,7 +118,7 @@ async fn run(
     let (audit_change, intent) = if let Some(json) = run_body::given(&request.body)? {
         check_run_with_body(&api, &request)?;
         // Bodies stay out of the audit log, because they may have personal data.
-        let change = Change::of("run with its own body, note", &request.note);
+        let change = Change::of("run with its own body", &request.note.as_deref().unwrap_or_default());
         (Some(change), Intent::RunWithBody(json.to_owned(), request.note.clone()))
     } else if has_period_options(&request) {
         (Some(Change::of("run", &request)), Intent::RunPeriod(request))
