@@ -73,8 +73,12 @@ pub(super) struct Foreign {
     /// For a crontab's new tasks: report a run that is unfinished this long after its due time [default: 1h, or 15m if due several times an hour]
     #[arg(long, value_name = "DURATION", value_parser = read_overdue_after, requires = "from")]
     overdue_after: Option<Duration>,
-    #[command(flatten)]
-    answers: Answers,
+    /// With --worker: these lines, such as 3,7, fail if any of their commands fails [default: new lines, unless the import asks]
+    #[arg(long, value_name = "LINES", value_delimiter = ',', requires = "worker")]
+    strict: Vec<usize>,
+    /// With --worker: only the last exit code of these lines counts
+    #[arg(long, value_name = "LINES", value_delimiter = ',', requires = "worker")]
+    no_strict: Vec<usize>,
     /// With --from: create the new tasks paused, so that you can stop the other scheduler first
     #[arg(long, requires = "from")]
     paused: bool,
@@ -253,7 +257,11 @@ impl Foreign {
         };
         let mut updates = reconcile(found, existing, &import, to)?;
         compare_variables(api, &mut updates).await?;
-        self.answers.apply(found, &worker_jobs)?;
+        let answers = Answers {
+            strict: &self.strict,
+            no_strict: &self.no_strict,
+        };
+        answers.apply(found, &worker_jobs)?;
         if let Some(place) = &found.mail_position
             && found.jobs.len() > updates.len()
             && !api.prints_curl_commands()

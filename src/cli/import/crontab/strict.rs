@@ -11,17 +11,12 @@ use crate::import::worker::StoredJob;
 const KEPT: &str = "as before, only its last exit code counts; to count every command's, pass --strict with its number";
 
 /// The user's answers for the lines that the import cannot judge.
-#[derive(Debug, Default, clap::Args)]
-pub(in crate::import) struct Answers {
-    /// With --worker: these lines, such as 3,7, fail if any of their commands fails [default: new lines, unless the import asks]
-    #[arg(long, value_name = "LINES", value_delimiter = ',', requires = "worker")]
-    strict: Vec<usize>,
-    /// With --worker: only the last exit code of these lines counts
-    #[arg(long, value_name = "LINES", value_delimiter = ',', requires = "worker")]
-    no_strict: Vec<usize>,
+pub(in crate::import) struct Answers<'a> {
+    pub(in crate::import) strict: &'a [usize],
+    pub(in crate::import) no_strict: &'a [usize],
 }
 
-impl Answers {
+impl Answers<'_> {
     /// Sets `strict` in the commands of `crontab`. A line that the worker's file already has, as one of the `stored`
     /// jobs, keeps its meaning. Fails with a question for the lines that may be misjudged.
     pub(in crate::import) fn apply(
@@ -77,7 +72,7 @@ impl Answers {
             return Err(usage(format!("both --strict and --no-strict name line {number}")));
         }
 
-        let numbers = self.strict.iter().chain(&self.no_strict);
+        let numbers = self.strict.iter().chain(self.no_strict);
         Ok(numbers
             .map(|number| (format!("line {number}"), self.strict.contains(number)))
             .collect())
