@@ -271,7 +271,7 @@ fn line<'a>(task: &'a Task, state: &'a TaskState, known_at_ms: Option<u64>) -> R
     })
 }
 
-/// The lowest version of a line that can describe the task, so that earlier releases import all that they understand.
+/// The lowest version of a line that can describe the task. A reader refuses a version that it does not know.
 fn line_version(task: &Task) -> u32 {
     if task.definition.schedule.has_local_interval() {
         LINE_V2

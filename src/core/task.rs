@@ -17,6 +17,7 @@ mod health;
 mod history;
 pub mod imported;
 pub mod job;
+mod kept_bodies;
 pub mod lifecycle;
 mod outcome;
 mod outset;
