@@ -25,6 +25,8 @@ const LINES: &str = "\
     task history broken --responses
     - task logs broken
     task update a --every 2h
+    task revisions a
+    task rollback a 1
     task update-many --label team=x --patch {} --yes
     task move http://old.example http://new.example --yes
     task touch a --after 3h
@@ -89,6 +91,7 @@ const LINES: &str = "\
     token create t --scope read
     token list
     token whoami
+    audit
     token revoke t --leaked --dry-run
     token revoke t
     token operator --secret-file secret
