@@ -94,7 +94,10 @@ impl Watched {
             if self.metrics.fire.rounds.get() > rounds {
                 last_round = at;
             }
-            let seen = self.look();
+            let mut seen = self.look();
+            if ready.is_some() {
+                seen.unled += self.starting_leaders();
+            }
             let halt = self.halt(&seen, at > last_round + ROUND_MAX);
             if was_halted != halt.is_some() {
                 was_halted = halt.is_some();
@@ -204,6 +207,16 @@ impl Watched {
             silent: known.filter(|member| !member.is_alive).count(),
             clock: self.trusted_clock.hold().map(|hold| held(&hold)),
         }
+    }
+
+    /// The number of groups that this node leads, but does not fire yet. A new leader first turns on this release's rules,
+    /// and until then even a new cluster would refuse the writes that need them.
+    fn starting_leaders(&self) -> usize {
+        let is_starting = |group: &Group| {
+            let is_firing = self.windows.of(group.id()).with(|_| ()).is_some();
+            group.leads().is_some() && group.may_act() && !is_firing
+        };
+        self.groups.with_tasks().filter(is_starting).count()
     }
 
     /// The leader of each group whose calls cannot reach it.
