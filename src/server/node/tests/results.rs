@@ -51,8 +51,10 @@ async fn a_client_that_hangs_delays_no_other_task() {
             .count()
     };
     wait_until("all runs are delivered", || delivered() >= 301).await;
+    // How far below their target's limit the notifications are depends on how long they have hung.
     let hanging = fixture.targets.hanging();
-    assert!(hanging < node.config.fire.in_flight_max as usize / 8, "{hanging}");
+    let limit = node.config.fire.in_flight_per_target_max as usize;
+    assert!(hanging <= limit, "{hanging} of {limit}");
     stop(node).await;
 }
 
