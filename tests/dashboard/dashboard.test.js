@@ -118,7 +118,7 @@ test("checked tasks stay checked through a refresh, and are paused together", as
 
 test("the form promises that no day is dropped only once a period is chosen", async () => {
   const page = await open("/new");
-  const promise = page.getByText("No edit or outage repeats or drops a day");
+  const promise = page.getByText("No edit or outage repeats or drops a period");
   assert.equal(await promise.isVisible(), false);
   await page.selectOption("[name=period]", "day");
   assert.equal(await promise.isVisible(), true);
