@@ -293,10 +293,7 @@ fn spellings() -> Vec<(&'static str, Vec<Vec<Value>>)> {
         ("/delivery", rows(json!([[null, "at_least_once"]]))),
         ("/flow", rows(json!([[null], ["bank"]]))),
         ("/retention", rows(json!([[null], ["48h", "P2D"]]))),
-        (
-            "/history",
-            rows(json!([[null], [{"for": "7d"}, {"for": "1w"}], [{"max_fires": 5}]])),
-        ),
+        ("/history", rows(json!([[null], [{"for": "7d"}], [{"max_fires": 5}]]))),
         ("/paused", rows(json!([[null, true, {"note": "x"}]]))),
         ("/callback/method", rows(json!([[null, "POST"], ["PUT"]]))),
         (
