@@ -156,11 +156,12 @@ impl Retry {
 async fn wait_for_retry(api: &Api, show: Show, task_id: &str, run: SelectedRun) -> anyhow::Result<()> {
     let client = api.with_failover().await?;
     let trigger = run.trigger_after_retry();
+    let may_have_period = run.details.as_ref().is_none_or(|details| details.period.is_some());
     let started = StartedRun {
         due_at: run.due_at(),
         fire_id: run.fire_id,
     };
-    wait::follow(&client, show, task_id, &started, trigger).await
+    wait::follow(&client, show, task_id, &started, trigger, may_have_period).await
 }
 
 /// Selects the task's only unfinished run, for a user who has named none. Fails if that run may already have done its

@@ -44,7 +44,7 @@ enum RunProgress {
 struct FollowedRun<'a> {
     started: &'a StartedRun,
     trigger: Trigger,
-    /// Whether each run of the task processes one period, such as a day.
+    /// Whether the run processes a period, such as a day.
     has_period: bool,
 }
 
@@ -111,6 +111,7 @@ pub(super) async fn run(api: &Api, show: Show, ids: &[String], period: Option<Ru
     api.refuse_curl()?;
 
     let client = api.with_failover().await?;
+    let has_own_body = period.as_ref().is_some_and(|request| !request.body.is_keep());
     let response = start_request(&client, id, period).send().await?;
     report_notes(&response.body);
 
@@ -122,7 +123,7 @@ pub(super) async fn run(api: &Api, show: Show, ids: &[String], period: Option<Ru
     };
 
     complain(&format!("started run {} of {id}", started.fire_id));
-    follow(&client, show, id, &started, Trigger::Manual).await
+    follow(&client, show, id, &started, Trigger::Manual, !has_own_body).await
 }
 
 /// Builds the request that starts a manual run, optionally of one `period`. The option `identify` makes the node
@@ -141,19 +142,21 @@ fn start_request(client: &Client, id: &str, period: Option<RunPeriod>) -> Reques
 }
 
 /// Polls a run until it ends, and prints each change of its state. Fails unless the run succeeds. `trigger` is what
-/// started the run: the schedule, a user, or a manual retry.
+/// started the run: the schedule, a user, or a manual retry. `may_have_period` is false for a run that processes no period
+/// even if its task has them, such as one with its own body.
 pub(super) async fn follow(
     client: &Client,
     show: Show,
     id: &str,
     started: &StartedRun,
     trigger: Trigger,
+    may_have_period: bool,
 ) -> anyhow::Result<()> {
     let mut interval = POLL_INTERVAL_MIN;
     let mut printed_state = String::new();
 
     loop {
-        let progress = through_outage(async || poll_run(client, id, started, trigger).await)
+        let progress = through_outage(async || poll_run(client, id, started, trigger, may_have_period).await)
             .await
             .with_context(|| format!("the result of run {} is unknown", started.fire_id))?;
         let state = match progress {
@@ -199,7 +202,13 @@ pub(super) async fn through_outage<T>(read: impl AsyncFn() -> anyhow::Result<T>)
 }
 
 /// Reads the run's current state, or its outcome if it has ended.
-async fn poll_run(client: &Client, id: &str, started: &StartedRun, trigger: Trigger) -> anyhow::Result<RunProgress> {
+async fn poll_run(
+    client: &Client,
+    id: &str,
+    started: &StartedRun,
+    trigger: Trigger,
+    may_have_period: bool,
+) -> anyhow::Result<RunProgress> {
     let task = match client.tasks().get(id).await {
         Err(error) if error.code() == Some(&Code::TaskNotFound) => {
             return Err(CliError::new(Exit::NotFound, "the task was deleted, which cancels its open runs").into());
@@ -210,7 +219,7 @@ async fn poll_run(client: &Client, id: &str, started: &StartedRun, trigger: Trig
     let followed = FollowedRun {
         started,
         trigger,
-        has_period: task.definition.period.is_some(),
+        has_period: may_have_period && task.definition.period.is_some(),
     };
 
     if let Some(state) = describe_if_in_progress(client, id, &task, &followed).await? {
