@@ -188,7 +188,9 @@ impl Operator {
             self.apply(file).await;
         }
         let mark = format!(r#""namespace":"{}""#, self.api.namespace);
+        // A part of an export must not claim to begin one, or the import would expect its last line too.
         let lines: String = export
+            .replace(r#","first":true}"#, "}")
             .split_inclusive('\n')
             .filter(|line| line.contains(&mark))
             .collect();
