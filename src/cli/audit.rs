@@ -76,7 +76,7 @@ const ENTRIES: Table<AuditEntry> = Table {
     if_empty: "no entries",
 };
 
-/// What the request was about: a task, the filter of a bulk action, or else its path.
+/// Returns the subject of the request: a task, the filter of a bulk action, or else its path.
 fn subject(entry: &AuditEntry) -> String {
     match (&entry.task, entry.filter.as_deref()) {
         (Some(task), _) => task.clone(),

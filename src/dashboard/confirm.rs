@@ -34,7 +34,7 @@ struct Question<'a> {
     run: Option<ManualRun>,
     /// The body from which the visitor starts, for a run with another one.
     body: Option<String>,
-    /// What a rollback would change.
+    /// The dry run of the edit, if the action is a rollback.
     rollback: Option<Explanation>,
 }
 

@@ -20,7 +20,7 @@ fn request(visit: &Visit, id: &str, revision: &str) -> Result<Request<TaskRevisi
     Ok(visit.api.tasks().rollback(id, revision))
 }
 
-/// What a rollback of the task `id` to `revision` would change.
+/// Returns the changes that a rollback of the task `id` to `revision` would make.
 pub(crate) async fn preview(visit: &Visit, id: &str, revision: &str) -> Result<Explanation, PageError> {
     Ok(visit.in_namespace(request(visit, id, revision)?).dry_run().await?)
 }

@@ -164,7 +164,7 @@ impl Rhythm {
         })
     }
 
-    /// Its series, unless it follows a calendar.
+    /// Returns the timetable's series, unless the timetable follows a calendar.
     fn series(&self) -> &[Series] {
         match self {
             Self::Single(series) => std::slice::from_ref(series),

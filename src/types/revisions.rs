@@ -34,7 +34,7 @@ pub struct RevisionInfo {
     /// The revision that the edit put back, if it was a rollback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rollback_to: Option<u32>,
-    /// What the edit changed. A long value is cut, and shown as a string that ends with `...`.
+    /// The fields that the edit changed. A long value is cut, and shown as a string that ends with `...`.
     pub changes: Vec<FieldChange>,
     /// The number of further changes, for which there was no room.
     pub omitted_changes: u32,

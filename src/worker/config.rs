@@ -75,7 +75,7 @@ pub struct WorkerConfig {
 pub(crate) struct Job {
     /// The program and its arguments.
     pub(crate) argv: Vec<String>,
-    /// What runs in place of `argv` if the job has `strict`.
+    /// The command that runs in place of `argv` if the job has `strict`.
     pub(crate) strict_argv: Option<Vec<String>>,
     pub(crate) directory: PathBuf,
     /// The command's complete environment, apart from the per-run variables that come from the request.

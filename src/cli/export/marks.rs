@@ -64,7 +64,7 @@ impl<W: Write> Write for MarkedLines<W> {
 mod tests {
     use super::*;
 
-    /// What is written for `text`, which arrives byte by byte.
+    /// Returns the marked output for `text`, which arrives byte by byte.
     fn marked(text: &str, result: anyhow::Result<()>) -> String {
         let mut out = Vec::new();
         let _ = MarkedLines::write_with(&mut out, |lines| {

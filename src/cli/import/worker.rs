@@ -147,7 +147,7 @@ fn read_previous(path: &Path) -> anyhow::Result<Option<String>> {
     Ok(Some(text))
 }
 
-/// What the worker file of an earlier import says about a job's line.
+/// A job's command line and its settings, as an earlier import wrote them to the worker file.
 #[derive(Deserialize)]
 pub(super) struct StoredJob {
     pub(super) shell: String,

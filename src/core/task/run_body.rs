@@ -12,7 +12,7 @@ use xcron_types::limits::RUN_BODY_BYTES_MAX;
 
 /// The most bytes of a task's bodies. Every run rewrites the state that has them. Replicas apply this limit: frozen.
 pub(super) const BODIES_BYTES_MAX: usize = 3 * RUN_BODY_BYTES_MAX;
-/// What a body counts for besides its texts.
+/// Bytes that each body counts towards the limit, in addition to its JSON and its note.
 const OVERHEAD_BYTES: usize = 64;
 
 /// Stored: frozen.

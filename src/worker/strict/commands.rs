@@ -126,7 +126,7 @@ pub(super) fn parse(line: &str) -> Result<(Vec<Command<'_>>, usize), &'static st
 #[derive(Default)]
 struct Parser<'a> {
     commands: Vec<Command<'a>>,
-    /// What the keywords and operators so far say about the next command.
+    /// The next command, as far as the keywords and operators before it describe it.
     upcoming: Command<'a>,
     position: Position,
     /// Whether a group is redirected to a file. If that fails, none of its commands runs, so none reports it.

@@ -1,4 +1,4 @@
-//! What real shells make of strict lines, compared with the lines as cron runs them.
+//! Runs strict lines in real shells, and compares them with the same lines as cron runs them.
 
 use std::fs;
 use std::process::{Command, Stdio};

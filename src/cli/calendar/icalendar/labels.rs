@@ -108,7 +108,7 @@ impl Event {
     }
 }
 
-/// What the events' categories are, unless `--column` says so. Codes such as `UK` or `NYSE` are markets or regions.
+/// Returns the default role of the events' categories. Codes such as `UK` or `NYSE` are markets or regions.
 pub(super) fn role_of_categories(events: &[Event]) -> Column {
     let lists: Vec<_> = events.iter().map(Event::own_categories).collect();
     let is_code =

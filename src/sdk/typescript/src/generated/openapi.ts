@@ -5075,7 +5075,7 @@ export interface components {
              * @description When the edit was made. Absent if the revision did not come from a remembered edit, like the first.
              */
             at?: string | null;
-            /** @description What the edit changed. A long value is cut, and shown as a string that ends with `...`. */
+            /** @description The fields that the edit changed. A long value is cut, and shown as a string that ends with `...`. */
             changes: components["schemas"]["FieldChange"][];
             /** @description Whether the definition is still kept for a rollback. A large task keeps fewer definitions than edits. */
             kept: boolean;
