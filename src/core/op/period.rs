@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::features::periods::ledger::{Entry, ParentStatus, Ranges};
 use crate::op::Stamp;
 use xcron_types::id::TaskKey;
+use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PeriodOp {
@@ -37,6 +38,17 @@ impl Change {
     /// Records `periods` in the ledger, and leaves the schedule where it is.
     pub(crate) fn record_periods(periods: DuePeriods) -> Self {
         Self::Open(periods, None)
+    }
+
+    /// Whether the work of the missed periods may be done, given the ledger's number of entries after the change.
+    pub(crate) fn puts_missed_in_doubt(&self, entry_count: usize) -> bool {
+        match self {
+            // A person may have run missed periods on the old cluster.
+            Self::PutInDoubt(_) => true,
+            // The periods in doubt that did not fit into the ledger were recorded as missed.
+            Self::Review(review) => !review.in_doubt.is_empty() && entry_count >= PERIODS_UNFINISHED_MAX,
+            _ => false,
+        }
     }
 
     /// Whether the change only brings the ledger up to date, rather than serving a due time, a client or a parent task.

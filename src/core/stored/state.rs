@@ -65,6 +65,7 @@ sections! {
     IMPORTED = 40,
     HAS_REVISIONS = 41,
     RUN_BODIES = 42,
+    MISSED_IN_DOUBT = 43,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -137,6 +138,8 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(IMPORTED, unless_default(&state.imported_ms));
     sections.put(HAS_REVISIONS, state.has_revisions.then_some(()));
     sections.put(RUN_BODIES, unless_default(&state.run_bodies));
+    let missed_in_doubt_before = state.any_ledger().map_or(0, |ledger| ledger.missed_in_doubt_before);
+    sections.put(MISSED_IN_DOUBT, unless_default(&missed_in_doubt_before));
     let record = StateV1 {
         target: state.target,
         revision: state.revision,
@@ -162,7 +165,12 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
     let sections = &record.sections;
     sections.check(WHAT, SECTIONS)?;
     let (calendar, calendar_ms) = sections.get(WHAT, CALENDAR)?.unzip();
-    let unpack = |packed: Box<PackedLedger>| packed.unpack();
+    let missed_in_doubt_before = sections.get(WHAT, MISSED_IN_DOUBT)?.unwrap_or(0);
+    let unpack = |packed: Box<PackedLedger>| {
+        let mut ledger = packed.unpack();
+        ledger.missed_in_doubt_before = missed_in_doubt_before;
+        ledger
+    };
     let upgraded = sections.get(WHAT, PACKED_LEDGER)?.map(unpack);
     let mut failed: Vec<Outcome> = sections.get(WHAT, FAILED)?.unwrap_or_default();
     if let Some(ledger) = &upgraded {

@@ -137,6 +137,7 @@ impl<'s> Stage<'s> {
                 "restart"
             }
             RESTORE_TICK => {
+                self.outside.0.lock().iter_mut().for_each(Team::begin_restore);
                 self.node.restore(time_of(now)).await;
                 "restore"
             }

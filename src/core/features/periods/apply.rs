@@ -5,14 +5,13 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::apply::fire::{conclude, skip};
 use crate::apply::write::{is_duplicate_request, remember_request};
 use crate::apply::{Batch, Tally, View};
-use crate::auxiliary::{AuxKey, AuxRow};
 use crate::features::periods::advance::{advance_periods, resolve};
 use crate::features::periods::apply::parents::update_parent_statuses;
 use crate::features::periods::apply::time::operation_time_ms;
 use crate::features::periods::ledger::{
-    ClosedPeriod, DETAIL_ROWS, Entry, LedgerMetadata, Mark, PeriodLedger, Ranges, RestoredLedgers, Stage,
-    failure_without_attempt,
+    ClosedPeriod, DETAIL_ROWS, Entry, LedgerMetadata, Mark, PeriodLedger, Ranges, Stage, failure_without_attempt,
 };
+use crate::history::ApplyRule;
 use crate::op::period::{Change, ConsumedDueTimes, DuePeriods, PeriodOp, Review, ScheduleAdvance};
 use crate::op::{Op, Reply, Stamp};
 use crate::reason::Reason;
@@ -22,6 +21,7 @@ use xcron_types::limits::ANSWERED_KEPT;
 use xcron_types::v1::ResolvedBy;
 
 mod parents;
+mod restore;
 mod time;
 
 /// The reply that makes the leader read the task again and repeat its decision.
@@ -37,6 +37,8 @@ impl<V: View> Batch<'_, V> {
         // Each restore from a backup has a number (its epoch), and is described in the store under `restore_row`.
         let (restore_row, latest_restore) = self.latest_restore()?;
 
+        let keeps_work = self.follows(ApplyRule::KeepWork)?;
+
         let (seen_revision, _seen_ledger_version) = op.seen;
         let (loaded, metrics) = self.load_task(op.key)?;
         let Some(state) = loaded.state_at_revision(seen_revision) else {
@@ -45,6 +47,12 @@ impl<V: View> Batch<'_, V> {
         let Some(effects) = apply_unless_outdated(state, op, leader_generation, latest_restore.epoch, metrics) else {
             return Ok(DECIDE_AGAIN);
         };
+        if keeps_work
+            && let Some(ledger) = &mut state.ledger
+            && op.change.puts_missed_in_doubt(ledger.entries.len())
+        {
+            ledger.put_missed_in_doubt();
+        }
 
         // After a restore, `PutInDoubt` marks the periods that the old cluster may have run. The time of the first such
         // change counts as the time of the restore, until which the old cluster may have kept running.
@@ -64,22 +72,6 @@ impl<V: View> Batch<'_, V> {
             Some(first_text) => self.raise_overdue(key, first_text, texts.len() as u64, at_ms),
             None => Ok(()),
         }
-    }
-
-    /// Records when the first ledger handled the group's latest restore from a backup. The old cluster may have run
-    /// periods until then.
-    fn record_restore_time_once(
-        &mut self,
-        row: AuxKey,
-        mut restore: RestoredLedgers,
-        at_ms: u64,
-    ) -> Result<(), V::Error> {
-        let was_ever_restored = restore.epoch > 0;
-        if was_ever_restored && restore.at_ms.is_none() {
-            restore.at_ms = Some(at_ms);
-            self.put_row(row, &restore)?;
-        }
-        Ok(())
     }
 
     /// Brings the task's period ledger up to date after `op` has been applied: records new outcomes, and starts the
@@ -112,18 +104,6 @@ impl<V: View> Batch<'_, V> {
             self.remove_row(ClosedPeriod::row(key, index))?;
         }
         Ok(())
-    }
-
-    pub(crate) fn note_restored(&mut self, ledger: &PeriodLedger) -> Result<(), V::Error> {
-        let (row, mut restored) = self.latest_restore()?;
-        restored.epoch = restored.epoch.max(ledger.handled_restore_epoch + 1);
-        self.put_row(row, &restored)
-    }
-
-    pub(super) fn latest_restore(&mut self) -> Result<(AuxKey, RestoredLedgers), V::Error> {
-        let row = RestoredLedgers::key([], self.group_key());
-        let restored = self.row(&row)?;
-        Ok((row, restored.unwrap_or_default()))
     }
 
     /// Stores the details of newly closed periods, for the list of the task's periods.

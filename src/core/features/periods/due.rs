@@ -11,6 +11,7 @@ use crate::op::{Op, Stamp};
 use crate::spent::skip_spent_due_times;
 use crate::task::{FireKey, Task, TaskState, Trigger};
 use xcron_schedule::{Missed, Timetable};
+use xcron_types::limits::PERIODS_UNFINISHED_MAX;
 
 pub(super) fn period_op(task: &Task, ledger: &PeriodLedger, stamp: Stamp, change: Change) -> Op<'static> {
     Op::Period(Box::new(PeriodOp {
@@ -117,8 +118,9 @@ fn change_after_restore(
         return change;
     }
 
-    let no_limit = usize::MAX;
-    let due_since_backup = dates.due_periods(ledger, last_doubtful_due_ms, no_limit);
+    // Half of the ledger stays free, so that later periods can run. The oldest are in doubt too, but as missed periods.
+    let entries_max = (PERIODS_UNFINISHED_MAX / 2).saturating_sub(ledger.entries.len());
+    let due_since_backup = dates.due_periods(ledger, last_doubtful_due_ms, entries_max);
     Change::PutInDoubt(due_since_backup)
 }
 

@@ -71,6 +71,10 @@ pub struct PeriodLedger {
     /// The time until which the task's id is, or was, reserved after a delete. 0 if the ledger's task was never
     /// deleted.
     pub(crate) id_reserved_until_ms: u64,
+    /// The missed periods before this index are in doubt, because another cluster or a run without `period` may have
+    /// processed them. The task's state stores this in a section of its own.
+    #[serde(skip)]
+    pub(crate) missed_in_doubt_before: u32,
     /// Maintenance state. While this is `None`, the ledger is not upgraded, and keeps its old format and behaviour.
     #[serde(skip)]
     pub(crate) metadata: Option<LedgerMetadata>,
@@ -212,6 +216,7 @@ impl PeriodLedger {
             is_imported: false,
             started_early_due_ms: 0,
             id_reserved_until_ms: 0,
+            missed_in_doubt_before: 0,
             metadata: None,
         }
     }
@@ -265,8 +270,23 @@ impl PeriodLedger {
     }
 
     pub(crate) fn missed_failures(&self) -> impl Iterator<Item = Outcome> {
-        self.missed()
-            .map(|index| failure_without_attempt(self.first_run(index), Reason::Missed, self.missed_ms))
+        self.missed().map(|index| self.missed_failure(index))
+    }
+
+    /// The open failure of the period `index`, which is marked as missed.
+    pub(crate) fn missed_failure(&self, index: u32) -> Outcome {
+        Outcome {
+            has_reported_doubt: index < self.missed_in_doubt_before,
+            ..failure_without_attempt(self.first_run(index), Reason::Missed, self.missed_ms)
+        }
+    }
+
+    /// Marks the periods that are missed so far as in doubt. That needs no entries, so it works for any number of them.
+    pub(super) fn put_missed_in_doubt(&mut self) {
+        let newest = self.missed().next_back();
+        if let Some(newest) = newest {
+            self.missed_in_doubt_before = newest + 1;
+        }
     }
 
     /// The note that explains why the leader marked the period of `outcome` as missed or in doubt without attempting

@@ -235,6 +235,8 @@ impl<'a> Listing<'a> {
             status.waits_for = wait_reason(self.ledger, self.state, entry, self.now_ms);
         } else if period_state == PeriodState::Waiting {
             status.waits_for = Some(wait_for(self.cause_of_missing_run()));
+        } else if self.ledger.mark(index) == Mark::Missed {
+            status.in_doubt = self.ledger.missed_failure(index).is_in_doubt();
         }
 
         status

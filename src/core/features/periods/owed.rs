@@ -45,7 +45,7 @@ pub(crate) fn unfinished_periods(task: Option<&Task>, state: &TaskState, now_ms:
 /// Appends the periods that the ledger marks as missed to `unfinished`.
 fn add_missed_periods(unfinished: &mut Vec<UnfinishedWork>, ledger: &PeriodLedger, due_times: &DueTimes<'_>) {
     for index in ledger.missed() {
-        let missed = failure_without_attempt(ledger.first_run(index), Reason::Missed, ledger.missed_ms);
+        let missed = ledger.missed_failure(index);
         let due_ms = due_times.of_missed_period(index, ledger.missed_ms);
         unfinished.push(UnfinishedWork::new(missed.fire, due_ms, Cause::Failed(missed)));
     }

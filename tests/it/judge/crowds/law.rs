@@ -48,6 +48,7 @@ const UNSTABLE: usize = ticks(75);
 struct Task {
     wave: Wave,
     due_tick: usize,
+    troubled_from: usize,
     is_accepted: bool,
     done_at: Option<usize>,
     is_named: bool,
@@ -55,12 +56,8 @@ struct Task {
 }
 
 impl Task {
-    fn troubled_from(&self) -> usize {
-        self.due_tick + self.wave.grace()
-    }
-
     fn is_troubled(&self, tick: usize) -> bool {
-        self.troubled_from() <= tick && self.done_at.is_none_or(|done| done > tick)
+        self.troubled_from <= tick && self.done_at.is_none_or(|done| done > tick)
     }
 }
 
@@ -96,6 +93,7 @@ impl Team {
                 let task = Task {
                     wave,
                     due_tick,
+                    troubled_from: due_tick + wave.grace(),
                     is_accepted: false,
                     done_at: None,
                     is_named: false,
@@ -123,7 +121,7 @@ impl Team {
 
     pub fn awaits_name_in_check(&self) -> bool {
         let mut unnamed = self.tasks.values().filter(|task| !task.is_named_in_check);
-        unnamed.any(|task| task.is_troubled(self.now) && self.now <= task.troubled_from() + DEADLINE)
+        unnamed.any(|task| task.is_troubled(self.now) && self.now <= task.troubled_from + DEADLINE)
     }
 
     pub fn begin_tick(&mut self, now: usize, steps: &[Step]) {
@@ -136,6 +134,15 @@ impl Team {
                 for task in self.tasks.values_mut() {
                     task.is_accepted |= task.due_tick == *wave;
                 }
+            }
+        }
+    }
+
+    /// A restore puts each unfinished period in doubt, which a person must hear of without waiting until it is overdue.
+    pub fn begin_restore(&mut self) {
+        for task in self.tasks.values_mut() {
+            if task.wave.has_period && task.due_tick <= self.now {
+                task.troubled_from = task.troubled_from.min(self.now);
             }
         }
     }
@@ -271,7 +278,7 @@ impl Team {
             let is_in_order = tasks.is_sorted_by_key(|task| !task.wave.has_period);
             let has_old = tasks
                 .iter()
-                .any(|task| task.is_named || task.troubled_from() + 2 * DEADLINE < self.now);
+                .any(|task| task.is_named || task.troubled_from + 2 * DEADLINE < self.now);
 
             if !is_in_order {
                 self.fail(WRONG_ORDER, list);
@@ -307,7 +314,7 @@ impl Team {
         let now = self.now;
         let recent = || {
             let tasks = self.tasks.values();
-            tasks.filter(|task| (now.saturating_sub(2 * DEADLINE)..=now).contains(&task.troubled_from()))
+            tasks.filter(|task| (now.saturating_sub(2 * DEADLINE)..=now).contains(&task.troubled_from))
         };
         let recent_with_period = recent().filter(|task| task.wave.has_period).count();
         let recent_count = recent().count();
@@ -319,7 +326,7 @@ impl Team {
             } else {
                 recent_count
             };
-            if task.troubled_from() + DEADLINE != now || !task.is_troubled(now) || rivals > NAMES_MAX {
+            if task.troubled_from + DEADLINE != now || !task.is_troubled(now) || rivals > NAMES_MAX {
                 continue;
             }
 
@@ -344,7 +351,7 @@ impl Team {
         let mut known = Vec::new();
         let mut new = Vec::new();
         for task in self.tasks.values() {
-            if task.troubled_from() < self.now {
+            if task.troubled_from < self.now {
                 known.push(cause_of(task));
             } else if task.is_troubled(self.now) {
                 new.push(cause_of(task));

@@ -11,12 +11,14 @@ use crate::features::periods::due::open_due;
 use crate::features::periods::form::{exported_ledger, read_ledger};
 use crate::features::periods::ledger::RestoredLedgers;
 use crate::features::periods::needs::{ParentAnswers, ParentQuery, judge};
+use crate::features::periods::request::to_backfill;
 use crate::form::read;
 use crate::history::begin_current_rules;
 use crate::intent::{Condition, Decision, Intent, Moment, Rejection, Request, Undecided};
 use crate::op::{AttemptResult, FireRef, Op, Reply, Settle, Skipped};
 use crate::reason::Reason;
-use crate::task::{FireKey, LiveFire, TaskView};
+use crate::stored::{decode_state, encode_state};
+use crate::task::{FireKey, LiveFire, Outcome, TaskView};
 use xcron_types::id::TaskId;
 use xcron_types::instant::instant_ms;
 use xcron_types::ledgers::LedgerContent;
@@ -298,6 +300,41 @@ fn hours_are_caught_up_after_an_outage_of_31_days() {
     cluster.create("load", "hour", "UTC", None);
     cluster.work_at("2027-02-01T00:30:00Z", &["load"]);
     assert_eq!(cluster.done.len(), 744);
+}
+
+/// An hourly task whose backup of 1 January is restored 59 days, or 1,416 hours, later.
+fn restored_long_after_the_backup() -> Cluster {
+    let mut cluster = Cluster::at("2027-01-01T00:30:00Z");
+    cluster.create("load", "hour", "UTC", None);
+    cluster.now_ms = ms("2027-03-01T00:30:00Z");
+
+    let TaskView { task, state } = cluster.view("load");
+    let restored = RestoredLedgers { epoch: 1, at_ms: None };
+    let put_in_doubt = open_due(&task, &state, restored, cluster.now_ms).expect("an operation");
+    cluster.group.apply(put_in_doubt);
+    cluster
+}
+
+#[test]
+fn every_hour_since_an_old_backup_is_in_doubt() {
+    let state = restored_long_after_the_backup().view("load").state;
+    let stored = decode_state(&encode_state(&state)).expect("it decodes");
+
+    let ledger = stored.ledger.expect("a ledger");
+    assert_eq!(ledger.open().filter(Outcome::is_in_doubt).count(), 1_416);
+}
+
+#[test]
+fn a_backfill_repeats_no_hour_since_an_old_backup() {
+    let TaskView { task, state } = restored_long_after_the_backup().view("load");
+    assert_eq!(to_backfill(&task, &state, 0..u64::MAX), Ok(Vec::new()));
+}
+
+#[test]
+fn later_hours_run_while_those_since_an_old_backup_are_in_doubt() {
+    let mut cluster = restored_long_after_the_backup();
+    cluster.work_at("2027-03-01T02:30:00Z", &["load"]);
+    assert_eq!(cluster.done.len(), 2);
 }
 
 #[test]
