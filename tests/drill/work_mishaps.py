@@ -62,6 +62,8 @@ def shop_refuses_for_a_weekend(scene: OnTestClock) -> None:
 
 
 def proxy_shows_a_login_page(scene: OnTestClock) -> None:
+    """The ledger has no SDK, so its task has the flag from the guide for such receivers."""
+    scene.xcron("task update clearing --success-if /ok=true")
     scene.ledger.reply = Reply(
         200, "<html>Please sign in</html>", {"content-type": "text/html"}
     )

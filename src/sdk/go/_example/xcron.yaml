@@ -1,8 +1,7 @@
 tasks:
   - id: clearing
     schedule: {cron: 0 1 * * *, timezone: Asia/Shanghai}
-    period: {unit: day, offset: -1}
-    overdue_after: 15m
+    period: {unit: day}
     callback:
       url: ${APP_URL}/xcron/clearing
       completion: {timeout: 2h, rerun: true}

@@ -75,7 +75,6 @@ def create_tasks(shop: str) -> None:
         "clearing",
         schedule={"cron": "0 1 * * *", "timezone": "Europe/Berlin", "calendar": {"name": "bank"}},
         period={"unit": "business_day"},
-        overdue_after="15m",  # alerts even if the job is still running
         callback={
             "url": f"{shop}/clear",
             "body": {"day": "{{period}}"},

@@ -12,10 +12,8 @@ export async function scheduleClearing(holidays: string[]) {
   await xcron.tasks.put("clearing", {
     schedule: { cron: "0 1 * * *", timezone: "Asia/Shanghai", calendar: { name: "bank" } },
     period: { unit: "business_day" },
-    overdue_after: "15m", // alerts if clearing has not finished by then
     callback: {
       ...to("/clear", { day: "{{period}}" }),
-      template: true,
       completion: { timeout: "2h", rerun: true }, // `rerun` needs a job that is safe to repeat
     },
   });
