@@ -107,6 +107,23 @@ fn every_text_for_people_has_its_translation_and_none_is_left_over() {
     });
 }
 
+/// The dashboard finds the API's advice by its words, so a reworded error would silently lose its replacement.
+#[test]
+fn the_advice_that_the_dashboard_replaces_is_in_the_source() {
+    let words = |text: &str| text.replace('\\', "").split_whitespace().collect::<Vec<_>>().join(" ");
+    let sources: String = texts(&["src"], "rs").iter().map(|(_, text)| words(text)).collect();
+    let (_, table) = texts(&["src/dashboard/api_text/advice.tsv"], "tsv").remove(0);
+
+    let patterns = table.lines().filter_map(|line| Some(line.split_once('\t')?.0));
+    let is_known = |pattern: &&str| {
+        // The source may have a placeholder where the pattern has a value, so four words in a row suffice.
+        let pieces: Vec<&str> = pattern.split(' ').collect();
+        pieces.len() < 4 || pieces.windows(4).any(|four| sources.contains(&four.join(" ")))
+    };
+    let unknown: Vec<_> = patterns.filter(|pattern| !is_known(pattern)).collect();
+    assert!(unknown.is_empty(), "{unknown:#?}");
+}
+
 #[test]
 fn chinese_has_one_word_for_each_thing() {
     let files = [texts(&["src"], "tsv"), texts(&["doc/zh"], "md")].concat();

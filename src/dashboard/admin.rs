@@ -3,14 +3,17 @@
 use std::sync::Arc;
 
 use askama::Template;
+use serde_json::Value;
 
 use crate::error::PageError;
 use crate::fields;
+use crate::form::{Form, Kind};
 use crate::format::grouped;
-use crate::saved;
 use crate::visit::{PageResult, Visit};
-use xcron_types::namespaces::{NamespaceStatus, Quota, SetQuota};
-use xcron_types::query;
+use crate::{limits, saved};
+use xcron_types::id::Namespace;
+use xcron_types::namespaces::{NamespaceStatus, Quota};
+use xcron_types::problem::Code;
 use xcron_types::tokens::{Scope, Token};
 
 #[derive(Template)]
@@ -22,6 +25,18 @@ struct Tokens<'a> {
     created: Option<String>,
     /// The values of the callback signing secret that the visitor asked to see.
     secrets: Vec<String>,
+}
+
+impl Tokens<'_> {
+    /// The namespace of a new token. Unless the visitor empties the field, it is the one selected in the top bar.
+    fn namespace(&self) -> &str {
+        let is_submitted = self.v.fields.given("scope").is_some();
+        self.v.fields.get(if is_submitted { "only" } else { "namespace" })
+    }
+
+    fn has_expired(&self, token: &Token) -> bool {
+        token.expires_at.is_some_and(|at| at <= self.v.times.now())
+    }
 }
 
 pub(crate) async fn tokens(visit: Arc<Visit>) -> PageResult {
@@ -38,8 +53,7 @@ pub(crate) async fn tokens(visit: Arc<Visit>) -> PageResult {
 pub(crate) async fn change_token(visit: Arc<Visit>) -> PageResult {
     if let Some(name) = visit.fields.given("revoke") {
         visit.api.revoke_token(name).await?;
-        // `done=edit` makes the next page show "Saved."
-        return Ok(visit.redirect_to("/tokens?done=edit"));
+        return Ok(visit.redirect_to("/tokens?done=revoke"));
     }
 
     // The other two forms show a secret. They render the page directly, because a redirect would lose the secret.
@@ -71,8 +85,17 @@ async fn create_token(visit: &Visit) -> Result<String, PageError> {
         settings.push(("namespace", namespace));
     }
 
-    let request = fields::parse(&settings)?;
-    Ok(visit.api.create_token(&request).await?.token)
+    // An error about the namespace must mark that input.
+    let request = fields::parse(&settings).map_err(|mut error| {
+        error.detail = error.detail.replace("`namespace`", "`only`");
+        error
+    })?;
+
+    match visit.api.create_token(&request).await {
+        Ok(created) => Ok(created.token),
+        Err(error) if error.code() == Some(&Code::NameTaken) => Err(PageError::from(error).about("name")),
+        Err(error) => Err(error.into()),
+    }
 }
 
 #[derive(Template)]
@@ -82,6 +105,7 @@ struct Namespaces<'a> {
     list: Vec<NamespaceStatus>,
     /// The default quota for namespaces. `None` if the visitor's token is limited to one namespace.
     default: Option<Quota>,
+    form: Form,
 }
 
 /// Returns a quota's limits in the column order of the namespaces table. `None` means that a limit is not set.
@@ -95,10 +119,13 @@ fn columns(quota: &Quota) -> [Option<u64>; 5] {
     ]
 }
 
-/// The URL of the namespaces page, with its form prefilled to edit this namespace's quota.
-fn edit_path(namespace: &str, quota: &Quota) -> String {
-    let path = format!("/namespaces?name={namespace}&edit={namespace}&{}", query::encode(quota));
-    path.trim_end_matches('&').to_owned()
+/// The stored quota that the form shows, if any. The name `*` stands for the default quota.
+async fn edited_quota(visit: &Visit) -> Result<Option<Quota>, PageError> {
+    Ok(match limits::edited_name(visit) {
+        None => None,
+        Some("*") => Some(visit.api.get_default_quota().await?.quota),
+        Some(name) => Some(visit.api.get_namespace(name).await?.quota),
+    })
 }
 
 /// Shows the namespaces and their quotas. A visitor who is limited to one namespace does not see the cluster's default
@@ -111,7 +138,11 @@ pub(crate) async fn namespaces(visit: Arc<Visit>) -> PageResult {
         (visit.t("Quota"), None)
     };
 
+    let mut form = limits::of_namespace(&visit, edited_quota(&visit).await?.as_ref())?.form;
+    form.mark_error(&visit);
+
     let page = Namespaces {
+        form,
         v: &visit,
         list,
         default: default_quota,
@@ -120,10 +151,16 @@ pub(crate) async fn namespaces(visit: Arc<Visit>) -> PageResult {
 }
 
 pub(crate) async fn set_quota(visit: Arc<Visit>) -> PageResult {
-    let patch = visit.fields.patch_of_limits::<SetQuota>()?;
+    let edits = limits::of_namespace(&visit, edited_quota(&visit).await?.as_ref())?;
+    let patch = edits.patch(&visit)?;
+
     let notes = match visit.fields.get("name") {
-        "*" => visit.api.update_default_quota(&patch).await?.notes,
-        name => visit.api.update_namespace(name, &patch).await?.notes,
+        "*" => visit.api.update_default_quota(&Value::Null).json(patch).await?.notes,
+        name => {
+            Namespace::parse(name).map_err(|error| PageError::invalid("name", error))?;
+            visit.api.update_namespace(name, &Value::Null).json(patch).await?.notes
+        }
     };
+    edits.form.publish_labels(&visit);
     Ok(saved::respond(&visit, &notes, "/namespaces?done=edit"))
 }

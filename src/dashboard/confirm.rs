@@ -36,6 +36,8 @@ struct Question<'a> {
     body: Option<String>,
     /// The dry run of the edit, if the action is a rollback.
     rollback: Option<Explanation>,
+    /// The due time from which the action "postpone" counts.
+    postponed_from: Option<Timestamp>,
 }
 
 /// The translated texts of a confirmation page.
@@ -94,6 +96,11 @@ impl ManualRun {
     }
 }
 
+/// Whether the visitor has typed into the question that was submitted. If its action fails, it is then shown again.
+pub(crate) fn has_typed_input(visit: &Visit) -> bool {
+    visit.fields.given("what").is_some() && !visit.fields.among(&["note", "until", "body", "by"]).is_empty()
+}
+
 pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
     visit.require_identity()?;
     let (what, name) = visit
@@ -128,6 +135,7 @@ async fn confirm_task_action<'a>(
     };
 
     let body = match action {
+        "run-body" if visit.is_post => Some(visit.fields.get("body").to_owned()),
         "run-body" => Some(body_to_edit(visit, &task).await),
         _ => None,
     };
@@ -140,6 +148,7 @@ async fn confirm_task_action<'a>(
         v: visit,
         body,
         rollback,
+        postponed_from: if action == "postpone" { task.next_due_at } else { None },
         title: wording.title.with(title_of(&task)),
         effect: wording.effect,
         button: wording.button,
@@ -209,6 +218,7 @@ fn task_wording(visit: &Visit, action: &str, task: &TaskInfo) -> Result<Wording,
             effect: effect_of_skip(visit, task),
             button: visit.t("Skip run"),
         }),
+        "postpone" => wording_of_postponement(visit, task),
         "pause" => Ok(Wording {
             title: visit.t("Pause {}?"),
             effect: effect_of_pause(visit, task),
@@ -240,6 +250,22 @@ fn task_wording(visit: &Visit, action: &str, task: &TaskInfo) -> Result<Wording,
         }),
         _ => Err(visit.unknown_action()),
     }
+}
+
+fn wording_of_postponement(visit: &Visit, task: &TaskInfo) -> Result<Wording, PageError> {
+    let Some(due) = task.next_due_at else {
+        let detail = visit.t("The timer has already fired or ended, so it cannot be postponed.");
+        return Err(PageError::new(axum::http::StatusCode::CONFLICT, detail));
+    };
+
+    let due = visit.times.of(&task.definition.schedule).absolute(due);
+    Ok(Wording {
+        title: visit.t("Postpone {}?"),
+        effect: visit
+            .t("It is due at {}. The delay is added to that time, or to now if that has passed.")
+            .with(due),
+        button: visit.t("Postpone"),
+    })
 }
 
 /// Explains to the visitor what running the task by hand will do.
@@ -307,6 +333,7 @@ fn confirm_non_task_action<'a>(visit: &'a Visit, action: &'a str, name: &'a str)
         run: None,
         body: None,
         rollback: None,
+        postponed_from: None,
     })
 }
 

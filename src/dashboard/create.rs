@@ -5,7 +5,6 @@ use std::sync::Arc;
 use askama::Template;
 use axum::http::StatusCode;
 
-use crate::definition::Difference;
 use crate::error::PageError;
 use crate::fields::encoded;
 use crate::form::{Form, Kind};
@@ -15,9 +14,12 @@ use crate::times::{Times, TimesIn, zone_named};
 use crate::visit::{PageResult, Visit};
 use crate::{list, task_form};
 use xcron_types::json::Timestamp;
+use xcron_types::json::merge::merge;
 use xcron_types::tasks::Filter;
 use xcron_types::tokens::Scope;
-use xcron_types::v1::{Explanation, Preview, PreviewRequest, TaskInfo, TaskSpec, TestCallRequest, TestCallResult};
+use xcron_types::v1::{
+    Explanation, FieldChange, Preview, PreviewRequest, TaskInfo, TaskSpec, TestCallRequest, TestCallResult,
+};
 
 /// The preview warns if this many tasks are due in the same second as the schedule's first run, because the last of so
 /// many tasks starts some milliseconds late.
@@ -28,19 +30,18 @@ const CROWD: usize = 100;
 pub(crate) struct FormPage<'a> {
     v: &'a Visit,
     form: Form,
-    /// The task being edited. `None` for a new task.
+    /// The task being edited. `None` for a new task, and for one that is gone or could not be read.
     stored: Option<&'a TaskInfo>,
     /// The schedule's upcoming runs, and whether many other tasks are due in the same second as the first. `None` until
     /// a schedule is entered.
-    preview: Option<Result<(Preview, bool), PageError>>,
+    pub(crate) preview: Option<Result<(Preview, bool), PageError>>,
     pub(crate) tested: Option<TestCallResult>,
     pub(crate) review: Option<Review>,
 }
 
 /// The changes that a task edit would make, shown for review before saving.
 pub(crate) struct Review {
-    pub(crate) differences: Vec<Difference>,
-    /// The server's explanation of the task as it would be after the edit.
+    /// The server's dry run of the edit.
     pub(crate) explanation: Explanation,
     /// A checksum of the edit. The form sends it back, so that only the exact change that was reviewed is saved.
     pub(crate) checksum: String,
@@ -56,7 +57,7 @@ pub(crate) async fn empty_form(visit: &Visit, edited: Option<&TaskInfo>) -> Form
     names.sort_unstable();
     names.dedup();
 
-    task_form::form(visit, &names, edited.is_none())
+    task_form::form(visit, &names, visit.id.is_empty())
 }
 
 /// Builds the form for a new task, filled from the submitted fields or from the query string of a link.
@@ -103,7 +104,7 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
     visit.require_identity()?;
     Ok(visit.show(
         visit.t("New task"),
-        &FormPage::new(&visit, submitted_form(&visit).await, None).await,
+        &FormPage::of_new_task(&visit, submitted_form(&visit).await).await,
     ))
 }
 
@@ -111,7 +112,7 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
 pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
     let form = submitted_form(&visit).await;
     let test_result = match visit.fields.get("do") {
-        // `FormPage::new` adds the preview, so this button only has to show the form again.
+        // `FormPage::of_new_task` adds the preview, so this button only has to show the form again.
         "preview" => None,
         "test" => Some(test(&visit, &form, visit.fields.given("id")).await?),
         // If the callback has a `{{placeholder}}` that would be sent as it is, show the form again. The page then warns
@@ -121,7 +122,7 @@ pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
         _ => return Err(visit.unknown_action()),
     };
 
-    let mut page = FormPage::new(&visit, form, None).await;
+    let mut page = FormPage::of_new_task(&visit, form).await;
     page.tested = test_result;
     Ok(visit.show(visit.t("New task"), &page))
 }
@@ -145,7 +146,7 @@ async fn create_task(visit: &Visit, form: &Form) -> PageResult {
 
 /// Sets `id` in a JSON request body.
 fn with_id(json: &str, id: Option<&str>) -> String {
-    xcron_types::json::merge::merge(json, &serde_json::json!({ "id": id }).to_string())
+    merge(json, &serde_json::json!({ "id": id }).to_string())
 }
 
 pub(crate) async fn test(visit: &Visit, form: &Form, id: Option<&str>) -> Result<TestCallResult, PageError> {
@@ -166,13 +167,14 @@ pub(crate) async fn test(visit: &Visit, form: &Form, id: Option<&str>) -> Result
     Ok(visit.in_namespace(request).await?)
 }
 
-/// Fetches the upcoming runs of the schedule in the form. The returned flag is true if the page should warn that many
-/// other tasks are due in the same second as the first run, which may then start late.
-///
-/// `id` is the task's id, if known. It determines the jitter and the value of `~` in a cron expression.
-async fn fetch_preview(visit: &Visit, form: &Form, id: Option<&str>) -> Result<(Preview, bool), PageError> {
+/// Describes the form's schedule as if its task were created now. `extra` is merged into the request.
+pub(crate) async fn preview_schedule(
+    visit: &Visit,
+    form: &Form,
+    extra: &serde_json::Value,
+) -> Result<Preview, PageError> {
     let schedule_json = form.json_of_paths(visit, |path| path.starts_with("schedule."))?;
-    let json = with_id(&schedule_json, id);
+    let json = merge(&schedule_json, &extra.to_string());
 
     // The client requires a typed body, so pass an empty one and replace it with the form's JSON.
     let request = visit
@@ -180,10 +182,18 @@ async fn fetch_preview(visit: &Visit, form: &Form, id: Option<&str>) -> Result<(
         .tasks()
         .preview_schedule(&PreviewRequest::default())
         .json(json);
-    let preview = visit
+    Ok(visit
         .in_namespace(request)
         .param("language", visit.locale.tag())
-        .await?;
+        .await?)
+}
+
+/// Fetches the upcoming runs of a new task. The returned flag is true if the page should warn that many other tasks are
+/// due in the same second as the first run, which may then start late.
+async fn fetch_preview(visit: &Visit, form: &Form) -> Result<(Preview, bool), PageError> {
+    // The id determines the jitter and the value of `~` in a cron expression.
+    let id = serde_json::json!({ "id": visit.fields.given("id") });
+    let preview = preview_schedule(visit, form, &id).await?;
 
     // A task with jitter needs no warning, because it starts at an offset from its due time.
     let is_crowded = match preview.next.first() {
@@ -209,30 +219,39 @@ async fn is_crowded_second(visit: &Visit, at: Timestamp) -> bool {
     tasks.is_ok_and(|tasks| tasks.entries.len() >= CROWD)
 }
 
+impl Review {
+    pub(crate) fn changes(&self) -> &[FieldChange] {
+        self.explanation.diff.as_ref().map_or(&[], |diff| &diff.changes)
+    }
+}
+
 impl<'a> FormPage<'a> {
-    /// Builds the page that shows a task form, with a preview of the schedule if one has been entered. `stored` is the
-    /// task being edited, or `None` for a new task.
-    pub(crate) async fn new(visit: &'a Visit, form: Form, stored: Option<&'a TaskInfo>) -> Self {
-        // The preview depends on the task's id, which determines the jitter and the value of `~` in a cron expression.
-        let id = stored.map(|task| task.id.as_str()).or(visit.fields.given("id"));
-
-        // `kind` names the field that holds the schedule, such as `cron`. A manual task needs no such field.
-        let kind = form.get("kind");
-        let has_schedule = kind == "manual" || !form.get(kind).is_empty();
-        let preview = if has_schedule {
-            Some(fetch_preview(visit, &form, id).await)
-        } else {
-            None
-        };
-
+    pub(crate) fn new(visit: &'a Visit, mut form: Form, stored: Option<&'a TaskInfo>) -> Self {
+        form.mark_error(visit);
         Self {
             v: visit,
             form,
             stored,
-            preview,
+            preview: None,
             tested: None,
             review: None,
         }
+    }
+
+    /// Builds the page with a preview of the schedule, if one has been entered.
+    async fn of_new_task(visit: &'a Visit, form: Form) -> Self {
+        let mut page = Self::new(visit, form, None);
+
+        // `kind` names the field that holds the schedule, such as `cron`. A manual task needs no such field.
+        let kind = page.form.get("kind");
+        if kind == "manual" || !page.form.get(kind).is_empty() {
+            page.preview = Some(fetch_preview(visit, &page.form).await);
+        }
+        page
+    }
+
+    fn is_edit(&self) -> bool {
+        !self.v.id.is_empty()
     }
 
     /// A time formatter for the time zone entered in the form, or for UTC if that is empty or unknown.

@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value};
 
+use crate::error::PageError;
 use crate::fields::{flag, quoted};
 use crate::visit::Visit;
 use xcron_types::json::merge::{canonical, merge};
@@ -53,14 +54,6 @@ const FLAGS: [(&str, &str); 33] = [
 /// A JSON object with bounded nesting.
 pub(crate) struct DefinitionText(String);
 
-/// One value that an edit changes. An empty string means that the value is absent.
-#[derive(Debug)]
-pub(crate) struct Difference {
-    pub(crate) path: String,
-    pub(crate) before: String,
-    pub(crate) after: String,
-}
-
 impl DefinitionText {
     pub(crate) fn of_task(task: &xcron_types::v1::TaskInfo) -> Self {
         // A response spells out the policy. Forms and commands are clearer with its name.
@@ -71,12 +64,21 @@ impl DefinitionText {
         Self::of(&task.definition)
     }
 
-    fn of(definition: &impl serde::Serialize) -> Self {
+    pub(crate) fn of(definition: &impl serde::Serialize) -> Self {
         Self(serde_json::to_string(definition).expect("a body that was read from JSON encodes"))
     }
 
     pub(crate) fn parse(text: &str) -> serde_json::Result<Self> {
         serde_json::from_str::<Map<String, Value>>(text).map(|_| Self(text.to_owned()))
+    }
+
+    /// Like [`Self::parse`], for the visitor's input.
+    pub(crate) fn read(visit: &Visit, text: &str) -> Result<Self, PageError> {
+        Self::parse(text).map_err(|error| PageError::bad_request(visit.t("Invalid JSON: {}").with(error)))
+    }
+
+    pub(crate) fn empty() -> Self {
+        Self("{}".to_owned())
     }
 
     pub(crate) fn as_str(&self) -> &str {
@@ -87,11 +89,9 @@ impl DefinitionText {
         escaped_except(&indented(&self.0, 0), &JSON_BLANKS).into_owned()
     }
 
-    /// The merge patch that turns this definition into the other, and what it changes.
-    pub(crate) fn patch_to(&self, other: &Self) -> (String, Vec<Difference>) {
-        let mut differences = Vec::new();
-        let patch = patch("", &self.0, &other.0, &mut differences);
-        let mut patch = patch.unwrap_or_else(|| "{}".to_owned());
+    /// The merge patch that turns this definition into the other.
+    pub(crate) fn patch_to(&self, other: &Self) -> String {
+        let mut patch = patch(&self.0, &other.0).unwrap_or_else(|| "{}".to_owned());
 
         if let Some(changed) = value_at(&patch, "retry").and_then(members)
             && (self.is_persistent() || other.is_persistent())
@@ -102,7 +102,7 @@ impl DefinitionText {
             retry.extend(value_at(&other.0, "retry").and_then(members).unwrap_or_default());
             patch = with_value(&patch, "retry", &object(retry.into_iter().collect()));
         }
-        (patch, differences)
+        patch
     }
 
     fn is_persistent(&self) -> bool {
@@ -190,7 +190,7 @@ fn indented(json: &str, depth: usize) -> String {
 }
 
 /// `None` if both mean the same. An empty string means that the member is absent.
-fn patch(path: &str, before: &str, after: &str, differences: &mut Vec<Difference>) -> Option<String> {
+fn patch(before: &str, after: &str) -> Option<String> {
     let old = members(before);
     let Some(new) = members(after).filter(|new| old.is_some() || (before.is_empty() && !new.is_empty())) else {
         // A merge patch cannot set a null: it removes the member.
@@ -198,11 +198,6 @@ fn patch(path: &str, before: &str, after: &str, differences: &mut Vec<Difference
         if before == after || canonical(before) == canonical(left) {
             return None;
         }
-        differences.push(Difference {
-            path: path.to_owned(),
-            before: before.to_owned(),
-            after: left.to_owned(),
-        });
         return Some(if left.is_empty() { "null" } else { left }.to_owned());
     };
     let mut old: BTreeMap<String, &str> = old.into_iter().flatten().collect();
@@ -211,9 +206,7 @@ fn patch(path: &str, before: &str, after: &str, differences: &mut Vec<Difference
         .map(|(name, after)| (old.remove(&name).unwrap_or_default(), after, name))
         .collect();
     both.extend(old.into_iter().map(|(name, before)| (before, "", name)));
-    let change = |(before, after, name): (_, _, String)| {
-        patch(&below(path, &name), before, after, differences).map(|patch| (name, patch))
-    };
+    let change = |(before, after, name): (_, _, String)| patch(before, after).map(|patch| (name, patch));
     let changed: Vec<_> = both.into_iter().filter_map(change).collect();
     (!changed.is_empty()).then(|| object(changed))
 }
@@ -279,27 +272,19 @@ mod tests {
     #[test]
     fn an_edit_sends_only_what_was_changed() {
         let stored = DefinitionText::parse(STORED).expect("JSON");
-        for (old, new, patch, paths) in [
-            ("\n", " ", "{}", ""),
-            ("//a/", "//b/", r#"{"callback":{"url":"http://b/"}}"#, "callback.url"),
-            ("5m", "6m", r#"{"schedule":{"after":"6m"}}"#, "schedule.after"),
-            (
-                "123,",
-                "124,",
-                r#"{"callback":{"body":{"z":12345678901234567890124}}}"#,
-                "callback.body.z",
-            ),
+        for (old, new, patch) in [
+            ("\n", " ", "{}"),
+            ("//a/", "//b/", r#"{"callback":{"url":"http://b/"}}"#),
+            ("5m", "6m", r#"{"schedule":{"after":"6m"}}"#),
+            ("123,", "124,", r#"{"callback":{"body":{"z":12345678901234567890124}}}"#),
             (
                 r#""name": "it's""#,
                 r#""labels":{"a":"b"}"#,
                 r#"{"labels":{"a":"b"},"name":null}"#,
-                "labels.a name",
             ),
         ] {
             let typed = DefinitionText::parse(&stored.indented().replace(old, new)).expect(new);
-            let (found, differences) = stored.patch_to(&typed);
-            let changed: Vec<String> = differences.into_iter().map(|difference| difference.path).collect();
-            assert_eq!([canonical(&found), changed.join(" ")], [patch, paths]);
+            assert_eq!(canonical(&stored.patch_to(&typed)), patch);
         }
     }
 
@@ -318,7 +303,7 @@ mod tests {
                 r#"{"factor":4,"max_attempts":null,"persistent":true}"#,
             ),
         ] {
-            assert_eq!(text(before).patch_to(&text(after)).0, text(patch).0);
+            assert_eq!(text(before).patch_to(&text(after)), text(patch).0);
         }
     }
 
@@ -330,7 +315,7 @@ mod tests {
         assert!(stored.0.contains(&JOB[1..JOB.len() - 1]), "{}", stored.0);
         let typed = DefinitionText::parse(&stored.indented().replace("5m", "6m")).expect("JSON");
         assert_eq!(
-            stored.patch_to(&typed).0,
+            stored.patch_to(&typed),
             r#"{"callback":{"completion":{"heartbeat":"6m"}}}"#
         );
     }

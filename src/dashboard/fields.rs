@@ -1,8 +1,6 @@
 //! Names and values of a query string or a form, and how they are passed to the API or to a shell.
 
-use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
 use url::form_urlencoded;
 
 use crate::error::PageError;
@@ -60,19 +58,20 @@ impl Fields {
         parse(&self.among(query::names::<T>()))
     }
 
-    /// Reads a form of limits as a merge patch. An empty field removes its limit only if the form was opened to edit
-    /// that name, because otherwise it has not shown the stored limits.
-    pub(crate) fn patch_of_limits<T: DeserializeOwned + Serialize>(&self) -> Result<Value, PageError> {
-        let given = json!(self.parse::<T>()?);
-        let has_shown_limits = self.is("edit", self.get("name"));
+    /// What a form must send to repeat the request. A token is left out, so that no page has it.
+    pub(crate) fn posted(&self) -> Vec<(&str, &str)> {
+        let pairs = self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        pairs
+            .filter(|(name, _)| !["token", "namespace"].contains(name))
+            .collect()
+    }
 
-        let mut patch = json!({});
-        for name in query::names::<T>() {
-            if has_shown_limits || !given[name].is_null() {
-                patch[name] = given[name].clone();
-            }
-        }
-        Ok(patch)
+    /// Like [`Self::posted`], without the hidden inputs that forms have in common.
+    pub(crate) fn typed(&self) -> Vec<(&str, &str)> {
+        let hidden = ["back", "compared", "do", "key", "revision", "shown", "what"];
+        let mut pairs = self.posted();
+        pairs.retain(|(name, _)| !hidden.contains(name));
+        pairs
     }
 }
 

@@ -4,15 +4,16 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
-use crate::saved;
 use askama::Template;
-use xcron_types::flows::{Flow, FlowLimits, PauseFlow};
+use xcron_types::flows::{Flow, PauseFlow};
 
 use crate::error::PageError;
 use crate::fields::with_parameter;
+use crate::form::{Edits, Form, Kind};
 use crate::format::{filter_of, grouped};
 use crate::status::Badge;
 use crate::visit::{PageResult, Visit};
+use crate::{limits, saved};
 use xcron_types::tokens::Scope;
 
 /// Maximum number of flows on the page. The others can be found by searching for their name.
@@ -23,6 +24,7 @@ const ROWS_MAX: usize = 50;
 struct Flows<'a> {
     v: &'a Visit,
     found: Vec<Flow>,
+    form: Form,
 }
 
 impl Flows<'_> {
@@ -68,15 +70,32 @@ pub(crate) async fn list(visit: &Visit) -> Result<Vec<Flow>, PageError> {
 pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
     let mut found = list(&visit).await?;
     found.retain(|flow| flow.name.contains(visit.fields.get("search")));
-    Ok(visit.show(visit.t("Targets"), &Flows { v: &visit, found }))
+
+    let mut form = edits_of_limits(&visit).await?.form;
+    if !visit.fields.is("do", "pause") {
+        form.mark_error(&visit);
+    }
+    Ok(visit.show(visit.t("Targets"), &Flows { v: &visit, found, form }))
+}
+
+async fn edits_of_limits(visit: &Visit) -> Result<Edits, PageError> {
+    let stored = match limits::edited_name(visit) {
+        Some(name) => Some(visit.in_namespace(visit.api.get_flow(name)).await?),
+        None => None,
+    };
+    limits::of_flow(visit, stored.as_ref())
 }
 
 pub(crate) async fn change(visit: Arc<Visit>) -> PageResult {
     let name = visit.fields.get("name");
     let request = match visit.fields.get("do") {
-        "set" => visit
-            .api
-            .update_flow(name, &visit.fields.patch_of_limits::<FlowLimits>()?),
+        "set" if name.is_empty() => return Err(PageError::invalid("name", "is required")),
+        "set" => {
+            let edits = edits_of_limits(&visit).await?;
+            edits.form.publish_labels(&visit);
+            let patch = edits.patch(&visit)?;
+            visit.api.update_flow(name, &serde_json::Value::Null).json(patch)
+        }
         "pause" => {
             let pause = PauseFlow {
                 note: visit.fields.given("note").map(str::to_owned),

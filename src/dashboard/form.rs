@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use serde::Serialize;
 use serde_json::Value;
 
 use crate::definition::{object, value_at};
@@ -12,6 +13,11 @@ use crate::visit::Visit;
 use xcron_types::json::{RawJson, Timestamp};
 use xcron_types::language::Phrase;
 use xcron_types::text::escaped_except;
+
+pub(crate) use edits::Edits;
+
+mod edits;
+mod marks;
 
 /// The option that means "not a preset": the JSON value is then an object built from other fields, as in a custom retry
 /// policy.
@@ -67,7 +73,16 @@ pub(crate) struct Field {
     /// always.
     pub(crate) shown_if_selected: &'static str,
     pub(crate) is_wide: bool,
+    is_required: bool,
+    /// The name of the field without which this one means nothing. Empty if there is none.
+    depends_on: &'static str,
     pub(crate) value: String,
+    /// The stored value of a `LongText`, with the line endings and the outer white space that `value` lacks.
+    stored_text: String,
+    /// The checksum of the stored value that the visitor has seen.
+    shown: u32,
+    /// Whether `value` comes from the visitor.
+    is_edited: bool,
     /// The validation error to show for this field.
     pub(crate) error: Option<String>,
 }
@@ -106,7 +121,12 @@ impl Field {
             options: Vec::new(),
             shown_if_selected: "",
             is_wide: kind.is_wide_by_default(),
+            is_required: false,
+            depends_on: "",
             value: String::new(),
+            stored_text: String::new(),
+            shown: 0,
+            is_edited: false,
             error: None,
         }
     }
@@ -144,6 +164,18 @@ impl Field {
             shown_if_selected,
             ..self
         }
+    }
+
+    pub(crate) fn required(self) -> Self {
+        Self {
+            is_required: true,
+            ..self
+        }
+    }
+
+    /// While the field `depends_on` is empty, a stored value of this one is removed, and a typed one is refused.
+    pub(crate) fn depends_on(self, depends_on: &'static str) -> Self {
+        Self { depends_on, ..self }
     }
 
     pub(crate) fn wide(self) -> Self {
@@ -190,16 +222,37 @@ impl Field {
     fn fill(&mut self, json: &str, times: &Times) {
         let text = self.json_to_input_text(json, times);
 
-        // A field that the visitor does not touch must be submitted unchanged. Browsers rewrite line endings and may
-        // drop control characters, so normalise the line endings and escape the control characters first.
-        let allowed_controls: &[char] = if self.is_multiline() { &['\n', '\t'] } else { &[] };
-        let text = text.replace("\r\n", "\n").replace('\r', "\n");
-        self.value = escaped_except(text.trim(), allowed_controls).into_owned();
+        self.value = self.as_browser_sends(&text);
+        if self.kind == Kind::LongText {
+            self.stored_text = text;
+        }
 
         // In a drop-down list, the option for the API's default has an empty value. Select that option.
         if self.value == self.default_value {
             self.value.clear();
         }
+    }
+
+    /// A field that the visitor does not touch must be submitted unchanged. Browsers rewrite line endings and may drop
+    /// control characters, so this normalises the line endings and escapes the control characters.
+    fn as_browser_sends(&self, text: &str) -> String {
+        let allowed_controls: &[char] = if self.is_multiline() { &['\n', '\t'] } else { &[] };
+        let text = text.replace("\r\n", "\n").replace('\r', "\n");
+        escaped_except(text.trim(), allowed_controls).into_owned()
+    }
+
+    /// The input of a `LongText`, with the line endings and the outer white space of its stored value.
+    fn long_text(&self, visit: &Visit) -> Result<String, PageError> {
+        let stored = self.stored_text.as_str();
+        let (before, after) = stored.split_once(stored.trim()).unwrap_or_default();
+        let line_end = if stored.trim().contains("\r\n") { "\r\n" } else { "\n" };
+        let restore = |input: &str| [before, &input.replace('\n', line_end), after].concat();
+
+        if self.is_edited && restore(&self.as_browser_sends(stored)) != stored {
+            let detail = visit.t("“{}” has characters that this field would change. Use “Edit as JSON”.");
+            return Err(PageError::bad_request(detail.with(&self.label)).about(self.path));
+        }
+        Ok(restore(&self.value))
     }
 
     /// Converts a stored JSON value to the text that represents it in this kind of field.
@@ -242,6 +295,9 @@ impl Field {
         let is_blank = self.value.is_empty() && self.kind != Kind::HiddenTrue;
         // For example, if the retry policy is "Custom" instead of a preset, further fields supply its value.
         let is_set_by_other_fields = self.kind == Kind::ControllingChoice && self.value == CUSTOM_OPTION;
+        if is_blank && self.is_required {
+            return Err(PageError::invalid(self.path, "is required"));
+        }
         if is_blank || is_set_by_other_fields {
             return Ok(None);
         }
@@ -260,12 +316,15 @@ impl Field {
                 Ok(json) => json.into_string(),
                 Err(error) => {
                     let detail = visit.t("“{}” must be valid JSON: {}").with(&self.label).with(error);
-                    return Err(PageError::bad_request(detail));
+                    return Err(PageError::bad_request(detail).about(self.path));
                 }
             },
             Kind::Choices | Kind::List => self.words().collect::<Value>().to_string(),
-            Kind::Pairs(separator) => pairs_to_json(visit, &self.value, separator)?,
-            Kind::Text | Kind::LongText | Kind::Time | Kind::Choice | Kind::ControllingChoice => quoted(),
+            Kind::Pairs(separator) => {
+                pairs_to_json(visit, &self.value, separator).map_err(|error| error.about(self.path))?
+            }
+            Kind::LongText => Value::from(self.long_text(visit)?).to_string(),
+            Kind::Text | Kind::Time | Kind::Choice | Kind::ControllingChoice => quoted(),
         };
         Ok(Some(json))
     }
@@ -335,14 +394,9 @@ impl Section {
     }
 
     pub(crate) fn is_open(&self) -> bool {
-        if self.has_defaults {
-            return false;
-        }
-        !self.is_optional
-            || self
-                .fields
-                .iter()
-                .any(|field| !field.value.is_empty() || field.error.is_some())
+        let has_error = self.fields.iter().any(|field| field.error.is_some());
+        let has_value = self.fields.iter().any(|field| !field.value.is_empty());
+        !self.is_optional || has_error || (has_value && !self.has_defaults)
     }
 }
 
@@ -366,13 +420,16 @@ impl Form {
             .map_or("", |field| &field.value)
     }
 
+    pub(crate) fn set(&mut self, name: &str, value: &str) {
+        if let Some(field) = self.fields_mut().find(|field| field.name == name) {
+            value.clone_into(&mut field.value);
+        }
+    }
+
     /// Sets the named field to `value` if the field is empty.
     pub(crate) fn set_if_empty(&mut self, name: &str, value: &str) {
-        if let Some(field) = self
-            .fields_mut()
-            .find(|field| field.name == name && field.value.is_empty())
-        {
-            value.clone_into(&mut field.value);
+        if self.get(name).is_empty() {
+            self.set(name, value);
         }
     }
 
@@ -385,19 +442,17 @@ impl Form {
         }
     }
 
-    /// Replaces all field values with the visitor's input, and attaches any validation error to its field.
+    pub(crate) fn fill_from(&mut self, stored: &impl Serialize, times: &Times) {
+        self.fill(
+            &serde_json::to_string(stored).expect("plain structs always encode"),
+            times,
+        );
+    }
+
+    /// Replaces all field values with the visitor's input. [`Edits`] is for a form that shows a stored object.
     pub(crate) fn read_input(&mut self, visit: &Visit) {
         for field in self.fields_mut() {
-            field.value = match field.kind {
-                Kind::Choices => visit.fields.all(field.name).collect::<Vec<_>>().join(", "),
-                _ => visit.fields.get(field.name).to_owned(),
-            };
-
-            // The API's message names the field by its path, but the visitor knows it by its label.
-            let error = visit.error().filter(|error| error.field.as_deref() == Some(field.path));
-            let path = format!("`{}`", field.path);
-            let label = format!("“{}”", field.label);
-            field.error = error.map(|error| error.detail.replace(&path, &label));
+            field.read_input(visit);
         }
     }
 
@@ -413,11 +468,25 @@ impl Form {
             if field.path.is_empty() || !is_wanted(field.path) || !self.applies(field) {
                 continue;
             }
-            if let Some(json) = field.json(visit)? {
-                values.push((field.path, json));
+            let Some(json) = field.json(visit)? else { continue };
+
+            match self.missing_dependency(field) {
+                None => values.push((field.path, json)),
+                Some(missing) if field.is_edited => {
+                    let detail = visit.t("“{}” applies only with “{}”: set that, or reset this.");
+                    let detail = detail.with(&field.label).with(&missing.label);
+                    return Err(PageError::bad_request(detail).about(field.path));
+                }
+                Some(_) => {}
             }
         }
         Ok(object_from_paths(values))
+    }
+
+    /// The field on which `field` depends, if that has no value.
+    fn missing_dependency(&self, field: &Field) -> Option<&Field> {
+        let other = self.fields().find(|other| other.name == field.depends_on)?;
+        (other.value.is_empty() || !self.applies(other)).then_some(other)
     }
 
     /// Whether the field's `shown_if_selected` condition holds.

@@ -29,6 +29,9 @@ pub trait Host: Send + Sync + 'static {
     /// The node's time, in milliseconds since the Unix epoch.
     fn now_ms(&self) -> u64;
 
+    /// Fails with the API's problem if the server would not accept `token`.
+    fn check_token(&self, token: &str) -> Result<(), Box<Problem>>;
+
     /// Whether the API has refused to preview a stored schedule only because that schedule has no further runs.
     fn is_end_of_schedule(&self, problem: &Problem) -> bool {
         problem.code == Code::BadSchedule

@@ -40,6 +40,7 @@ use crate::visit::{PageResult, Visit};
 
 mod admin;
 mod alerts;
+mod api_text;
 mod arg;
 mod assets;
 mod attention;
@@ -64,12 +65,15 @@ mod frame;
 mod host;
 mod job_output;
 mod language;
+mod limits;
 mod list;
 mod login;
 mod month;
 mod move_tasks;
+mod names;
 mod overview;
 mod periods;
+mod postpone;
 mod recent_runs;
 mod retry;
 mod revisions;
@@ -182,6 +186,11 @@ where
                     Ok(response) => return response,
                     Err(error) => visit.set_page_error(error),
                 }
+            }
+            if confirm::has_typed_input(&visit)
+                && let Ok(question) = confirm::page(visit.clone()).await
+            {
+                return question;
             }
             show(visit, page).await
         },

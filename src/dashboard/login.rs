@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use askama::Template;
+use axum::http::StatusCode;
 use axum::http::header::{HeaderValue, SET_COOKIE};
 use axum::response::Response;
 
@@ -35,16 +36,23 @@ pub(crate) async fn failure(v: Arc<Visit>) -> PageResult {
     })
 }
 
-/// The next page shows whether the token is valid.
+/// Checks the token first, so that a mistyped one does not end a valid session.
 pub(crate) async fn log_in(v: Arc<Visit>) -> PageResult {
     let token = v.fields.get("token");
     let is_token = |b: u8| b.is_ascii_alphanumeric() || b"-_".contains(&b);
     if token.is_empty() || !token.bytes().all(is_token) {
-        return Err(PageError::bad_request(
-            v.t("Invalid token: it must contain only letters, digits, - and _."),
-        ));
+        let detail = v.t("Invalid token: it must contain only letters, digits, - and _.");
+        return Err(PageError::bad_request(detail).about("token"));
     }
-    Ok(back_with(&v, &format!("{TOKEN_COOKIE}={token}")))
+    if let Err(problem) = v.server.check_token(token) {
+        let status = StatusCode::from_u16(problem.status).unwrap_or(StatusCode::UNAUTHORIZED);
+        return Err(PageError::new(status, problem.detail));
+    }
+
+    let next_page = v
+        .back()
+        .filter(|path| !path.starts_with("/login") && !path.starts_with("/logout"));
+    Ok(redirect_with(&v, next_page, &format!("{TOKEN_COOKIE}={token}")))
 }
 
 pub(crate) async fn log_out(v: Arc<Visit>) -> PageResult {
@@ -68,7 +76,11 @@ pub(crate) async fn set_times(v: Arc<Visit>) -> PageResult {
 
 /// Sets a cookie, and returns to the page that had the form.
 fn back_with(v: &Visit, cookie: &str) -> Response {
-    let mut response = redirect(v.back().unwrap_or("/"));
+    redirect_with(v, v.back(), cookie)
+}
+
+fn redirect_with(v: &Visit, path: Option<&str>, cookie: &str) -> Response {
+    let mut response = redirect(path.unwrap_or("/"));
     let secure = if v.server.is_secure() { "; Secure" } else { "" };
     let cookie = HeaderValue::try_from(format!("{cookie}; Path=/; HttpOnly; SameSite=Lax{secure}"));
     response

@@ -315,6 +315,7 @@ pub(crate) async fn act(visit: Arc<Visit>) -> PageResult {
         "retry-run" => return retry_failed_run(&visit).await,
         "retry-waiting" => return retry_waiting(&visit).await,
         "resolve-period" => return resolve_period(&visit).await,
+        "postpone" => return crate::postpone::submit(&visit).await,
         "rollback" => return revisions::roll_back(&visit).await,
         "delete" => return delete_task(&visit).await,
         _ => return Err(visit.unknown_action()),

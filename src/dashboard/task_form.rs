@@ -83,11 +83,13 @@ fn schedule_fields(visit: &Visit, calendars: &[&str]) -> Vec<Field> {
             .option("manual", visit.t("Only when run by hand")),
         Field::new("cron", Kind::Text, visit.t("Cron expression"))
             .json_path("schedule.cron")
+            .required()
             .example("0 1 * * *")
             .help(visit.t("Minute, hour, day, month, weekday."))
             .only_if_selected("cron"),
         Field::new("every", Kind::Text, visit.t("Interval"))
             .json_path("schedule.every")
+            .required()
             .example("1h")
             .help(visit.t("Days, weeks and months, such as 1d, 2w or 3mo, keep the local time."))
             .only_if_selected("every"),
@@ -99,6 +101,7 @@ fn schedule_fields(visit: &Visit, calendars: &[&str]) -> Vec<Field> {
         // The API expresses a fixed delay as `every` plus the flag `fixed_delay`. A hidden field sends the flag.
         Field::new("fixed_delay", Kind::Text, visit.t("Fixed delay"))
             .json_path("schedule.every")
+            .required()
             .example("5s")
             .help(visit.t("Counts from the end of the previous run."))
             .only_if_selected("fixed_delay"),
@@ -107,14 +110,17 @@ fn schedule_fields(visit: &Visit, calendars: &[&str]) -> Vec<Field> {
             .only_if_selected("fixed_delay"),
         Field::new("at", Kind::Time, visit.t("Time"))
             .json_path("schedule.at")
+            .required()
             .example("2100-01-01 08:00:00")
             .only_if_selected("at"),
         Field::new("after", Kind::Text, visit.t("Delay"))
             .json_path("schedule.after")
+            .required()
             .example("30m")
             .only_if_selected("after"),
         Field::new("any", Kind::Json, visit.t("Schedules (JSON)"))
             .json_path("schedule.any")
+            .required()
             .example(r#"[{"cron": "0 1 * * MON-FRI"}, {"cron": "0 1 1 * *"}]"#)
             .only_if_selected("any"),
         // A manual schedule has no input. This hidden field sends `"manual": true`.
@@ -131,6 +137,7 @@ fn schedule_fields(visit: &Visit, calendars: &[&str]) -> Vec<Field> {
             .only_if_selected(TYPES_WITH_CRON),
         Field::new("on_holiday", Kind::Choice, visit.t("On days off"))
             .json_path("schedule.calendar.on_holiday")
+            .depends_on("calendar")
             .default_option("skip", visit.t("Do not run"))
             .option("next", visit.t("Move to the next business day"))
             .option("previous", visit.t("Move to the previous business day"))
@@ -164,23 +171,28 @@ fn period_and_dependency_fields(visit: &Visit) -> Vec<Field> {
             .help(visit.t("Their IDs, separated by commas.")),
         Field::new("alert_after", Kind::Text, visit.t("Alert after waiting for"))
             .json_path("needs.alert_after")
+            .depends_on("needs")
             .example("1h"),
         Field::new("offset", Kind::Number, visit.t("Period offset"))
             .json_path("period.offset")
+            .depends_on("period")
             .example("-1")
             .help(visit.t("-1 is the previous period, and 0 the current one.")),
         Field::new("first", Kind::Text, visit.t("First period"))
             .json_path("period.first")
+            .depends_on("period")
             .example("2027-03-02"),
         Field::new("catch_up", Kind::Number, visit.t("Periods to catch up"))
             .json_path("period.catch_up")
+            .depends_on("period")
             .example("31"),
         Field::new(
             "in_order",
             Kind::Flag,
             visit.t("A period waits until all earlier ones are done"),
         )
-        .json_path("period.in_order"),
+        .json_path("period.in_order")
+        .depends_on("period"),
     ]
 }
 
@@ -199,6 +211,7 @@ fn schedule_option_fields(visit: &Visit) -> Vec<Field> {
             .only_if_selected(TYPES_WITH_CRON),
         Field::new("business_day", Kind::Number, visit.t("Business day of the month"))
             .json_path("schedule.calendar.business_day")
+            .depends_on("calendar")
             .help(visit.t("1 is the first, and -1 the last. Needs a calendar."))
             .only_if_selected(TYPES_WITH_CRON),
         Field::new("anchor", Kind::Time, visit.t("Align the interval to"))

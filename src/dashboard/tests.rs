@@ -87,6 +87,10 @@ impl Host for FakeHost {
         false
     }
 
+    fn check_token(&self, _: &str) -> Result<(), Box<xcron_types::problem::Problem>> {
+        Ok(())
+    }
+
     fn now_ms(&self) -> u64 {
         0
     }

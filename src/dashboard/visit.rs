@@ -53,6 +53,8 @@ pub(crate) struct Visit {
     /// Whether this is a background request from the page's script, to refresh the live parts of the page.
     pub(crate) is_refresh: bool,
     pub(crate) is_post: bool,
+    /// The labels of the page's `Form`, each with a path or a name by which the API's texts refer to its field.
+    pub(crate) form_labels: OnceLock<Vec<(&'static str, String)>>,
     error: OnceLock<PageError>,
 }
 
@@ -120,6 +122,7 @@ impl Visit {
             // The page's script adds this header when it refreshes the live parts of the page.
             is_refresh: request.headers().contains_key("xcron-refresh"),
             is_post: request.method() == Method::POST,
+            form_labels: OnceLock::new(),
             error: OnceLock::new(),
         };
 
@@ -274,7 +277,7 @@ impl Visit {
     /// Parses the named field as a timestamp. A time without an offset is in the viewer's time zone.
     pub(crate) fn instant(&self, name: &str) -> Result<Option<Timestamp>, PageError> {
         let read = self.fields.given(name).map(|text| self.times.read(text)).transpose();
-        read.map_err(|error| PageError::bad_request(format!("`{name}` {error}")))
+        read.map_err(|error| PageError::invalid(name, error))
     }
 
     /// The name of the visitor's token. `None` if no token is needed.
@@ -337,8 +340,22 @@ impl Visit {
         self.error.get()
     }
 
+    /// Whether a submitted form has failed for a reason that may pass, and has more than a button.
+    pub(crate) fn has_unsaved_input(&self) -> bool {
+        let may_pass = |error: &PageError| matches!(error.status.as_u16(), 429 | 503 | 504 | 507);
+        self.is_post && self.error().is_some_and(may_pass) && !self.fields.typed().is_empty()
+    }
+
+    /// The error for a form whose object has been changed since the form showed it.
+    pub(crate) fn conflict(&self) -> PageError {
+        let detail = self.t("The form now shows the other change, together with your input. Check it, and save again.");
+        PageError::new(StatusCode::PRECONDITION_FAILED, detail)
+    }
+
     pub(crate) fn error_page(&self) -> Response {
-        let title = if self.who.is_ok() {
+        let title = if self.has_unsaved_input() {
+            self.t("Your input is kept")
+        } else if self.who.is_ok() {
             self.t("Cannot load this page")
         } else {
             self.t("Log in")

@@ -132,6 +132,14 @@ impl Host for Visitor {
         self.context.server.clock.wall_ms()
     }
 
+    fn check_token(&self, token: &str) -> Result<(), Box<Problem>> {
+        let Some(access) = &self.context.server.access else {
+            return Ok(());
+        };
+        let checked = access.check_token(token);
+        checked.map_err(|error| Box::new(Problem::new(error.code, error.message)))
+    }
+
     fn is_end_of_schedule(&self, problem: &Problem) -> bool {
         ScheduleEnd::of_problem(&problem.code, &problem.detail).is_some()
     }

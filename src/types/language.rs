@@ -1,7 +1,7 @@
 //! Translations. The English text is the key of its translation, as with gettext.
 //!
 //! `language/zh.tsv` has the texts of explanations, and the dashboard has a catalog of its own. `tests/tidy` checks that no text is
-//! missing. Errors and logs are in English only.
+//! missing. Logs and the API's errors are in English only.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -43,6 +43,11 @@ impl Language {
 pub struct Catalog(BTreeMap<&'static str, &'static str>);
 
 impl Catalog {
+    /// The texts that [`Language::t`] translates.
+    pub fn of_explanations() -> &'static Self {
+        &EXPLANATIONS
+    }
+
     /// Each line has a text, a tab and the translation. `{}` stands for the next value, and `{2}` for the second.
     pub fn parse(lines: &'static str) -> Self {
         Self(lines.lines().filter_map(|line| line.split_once('\t')).collect())
@@ -62,12 +67,16 @@ impl Catalog {
 
     /// The Chinese for an English text that has its values already. The longest pattern that fits wins; without one, the text stays.
     pub fn retranslate(&self, text: &str) -> String {
+        self.rewrite(text, str::to_owned).unwrap_or_else(|| text.to_owned())
+    }
+
+    /// Like [`Self::retranslate`], but passes each value through `convert`. `None` if no pattern fits.
+    pub fn rewrite(&self, text: &str, convert: impl Fn(&str) -> String) -> Option<String> {
         let fitting = (self.0.keys()).filter_map(|pattern| Some((*pattern, values_in(text, pattern)?)));
-        let Some((pattern, values)) = fitting.max_by_key(|(pattern, _)| pattern.len()) else {
-            return text.to_owned();
-        };
+        let (pattern, values) = fitting.max_by_key(|(pattern, _)| pattern.len())?;
+
         let translated = self.translate(Language::Chinese, pattern);
-        values.into_iter().fold(translated, Phrase::with).into()
+        Some(values.into_iter().map(convert).fold(translated, Phrase::with).into())
     }
 
     /// The first text whose translation drops or repeats a value.

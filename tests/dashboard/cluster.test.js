@@ -242,7 +242,7 @@ for (const [rank, [scope]] of CONTROLS.entries()) {
     await page.goto(`${url}/login`);
     await page.fill("[name=token]", created.token);
     await click("[action='/login'] button");
-    await sees("main dl", scope);
+    await sees(".who", scope);
     for (const [needed, [, path, control]] of CONTROLS.entries()) {
       await page.goto(url + path);
       assert.equal(await has(control), rank >= needed, control);

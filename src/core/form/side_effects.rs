@@ -117,7 +117,11 @@ struct Removals {
 
 impl Removals {
     fn compare_objects(&mut self, prefix: &str, old: &str, new: &str, request: &str) {
-        let new_members = members(new);
+        let mut new_members = members(new);
+        if prefix.starts_with("callback.body.") {
+            // In a body, null is a value like any other.
+            new_members = serde_json::from_str(new).unwrap_or_default();
+        }
         let requested_members = members(request);
 
         for (name, old) in members(old) {
@@ -127,7 +131,7 @@ impl Removals {
             let requested = requested_members.get(&name).map(|value| value.get());
 
             match new {
-                Some(new) if new == old => {}
+                Some(new) if new == old || new == "null" => {}
                 Some(new) if old.starts_with('{') => {
                     self.compare_objects(&format!("{path}."), old, new, requested.unwrap_or_default());
                 }
@@ -228,6 +232,17 @@ mod tests {
         assert_eq!(
             of_definition(&old, &new),
             ["This write changes the time zone from UTC to Asia/Tokyo."]
+        );
+    }
+
+    #[test]
+    fn a_value_of_the_body_that_becomes_null_is_not_called_removed() {
+        let old = json!({"callback": {"body": {"kept": 1, "gone": 2}}});
+        let new = json!({"callback": {"body": {"kept": null}}});
+
+        assert_eq!(
+            of_resource(&old, &new, &new),
+            ["This write removes `callback.body.gone`."]
         );
     }
 

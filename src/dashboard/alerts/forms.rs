@@ -5,14 +5,18 @@ use std::sync::Arc;
 
 use askama::Template;
 use axum::http::StatusCode;
+use serde_json::Value;
 
+use crate::definition::DefinitionText;
 use crate::error::PageError;
 use crate::fields::with_parameter;
-use crate::form::{Field, Form, Kind, Section};
+use crate::form::{Edits, Field, Form, Kind, Section};
+use crate::names::require_unused_name;
 use crate::saved;
 use crate::visit::{PageResult, Visit};
 use xcron_types::alerts::{Alert, AlertDefinition, ChannelDefinition, ChannelKind};
 use xcron_types::language::Phrase;
+use xcron_types::problem::Code;
 
 #[derive(Template)]
 #[template(path = "alert_form.html")]
@@ -88,9 +92,9 @@ fn with_name_field(visit: &Visit, field: &'static str, mut fields: Vec<Field>) -
     fields
 }
 
-/// Builds the sections of the alert rule form. `channels` names the channels that the rule can send to. If there are
+/// Builds the empty alert rule form. `channels` names the channels that the rule can send to. If there are
 /// none, the form has no field for choosing them.
-fn rule_sections(visit: &Visit, channels: &[&str]) -> Vec<Section> {
+fn rule_form(visit: &Visit, channels: &[String]) -> Form {
     let watched_tasks = vec![
         Field::new("tasks", Kind::List, visit.t("Task IDs"))
             .json_path("match.tasks")
@@ -109,10 +113,11 @@ fn rule_sections(visit: &Visit, channels: &[&str]) -> Vec<Section> {
         Section::new(visit.t("Alert when"), condition_fields(visit)),
     ];
     if !channels.is_empty() {
-        let choices = Field::new("channels", Kind::Choices, visit.t("Channels")).options(channels.iter().copied());
+        let choices =
+            Field::new("channels", Kind::Choices, visit.t("Channels")).options(channels.iter().map(String::as_str));
         sections.push(Section::new(visit.t("Send to"), vec![choices]));
     }
-    sections
+    Form(sections)
 }
 
 /// Builds the form fields for the conditions under which a rule alerts.
@@ -173,7 +178,8 @@ fn incidents_field(visit: &Visit) -> Field {
         .always_and_never_options(visit)
 }
 
-fn show(visit: &Visit, new: Phrase<'_>, form: Form) -> axum::response::Response {
+fn show(visit: &Visit, new: Phrase<'_>, mut form: Form) -> axum::response::Response {
+    form.mark_error(visit);
     let title = visit
         .fields
         .given("edit")
@@ -182,46 +188,32 @@ fn show(visit: &Visit, new: Phrase<'_>, form: Form) -> axum::response::Response 
 }
 
 fn channel_form(visit: &Visit, name: &'static str) -> Form {
-    let mut form = Form(vec![Section::new(
+    Form(vec![Section::new(
         visit.t("Channel"),
         with_name_field(visit, name, channel_fields(visit)),
-    )]);
-    form.read_input(visit);
-    form
+    )])
+}
+
+async fn channel_edits(visit: &Visit, name: &str) -> Result<Edits, PageError> {
+    let stored = visit.in_namespace(visit.api.get_channel(name)).await?.definition;
+    let mut form = channel_form(visit, "name");
+    form.fill_from(&stored, &visit.times);
+
+    let mut edits = Edits::new(visit, form)?;
+    // The patch must also remove the defaults that the form omits, because another service may refuse them.
+    edits.before = DefinitionText::of(&stored);
+    Ok(edits)
 }
 
 pub(crate) async fn channel(visit: Arc<Visit>) -> PageResult {
     visit.require_identity()?;
 
-    let mut form = channel_form(&visit, "name");
-    if !visit.is_post
-        && let Some(name) = visit.fields.given("edit")
-    {
-        let stored = visit.in_namespace(visit.api.get_channel(name)).await?.definition;
-        let json = serde_json::to_string(&stored).expect("plain structs always encode");
-        form.fill(&json, &visit.times);
-    }
-    Ok(show(&visit, visit.t("New channel"), form))
-}
-
-/// Returns the name that the visitor typed into `field` for a new channel or rule. Fails if the name is missing. Also
-/// fails if it is in `taken`, because saving would overwrite the existing channel or rule.
-fn require_unused_name<'v>(
-    visit: &'v Visit,
-    field: &str,
-    mut taken: impl Iterator<Item = String>,
-) -> Result<&'v str, PageError> {
-    let name = visit
-        .fields
-        .given(field)
-        .ok_or_else(|| PageError::bad_request(visit.t("A name is required.")))?;
-    if taken.any(|other| other == name) {
-        return Err(PageError::new(
-            StatusCode::CONFLICT,
-            visit.t("The name {} is already taken.").with(name),
-        ));
-    }
-    Ok(name)
+    let empty = channel_form(&visit, "name");
+    let edits = match visit.fields.given("edit") {
+        Some(name) => Edits::or_input(&visit, channel_edits(&visit, name).await, empty)?,
+        None => Edits::without_stored(&visit, empty),
+    };
+    Ok(show(&visit, visit.t("New channel"), edits.form))
 }
 
 async fn channel_names(visit: &Visit) -> Result<Vec<String>, PageError> {
@@ -229,8 +221,9 @@ async fn channel_names(visit: &Visit) -> Result<Vec<String>, PageError> {
     Ok(channels.into_iter().map(|channel| channel.name).collect())
 }
 
-async fn put_channel(visit: &Visit, name: &str) -> Result<Vec<String>, PageError> {
-    let json = channel_form(visit, "name").to_json(visit)?;
+/// Creates the channel that the submitted form describes, and returns the API's notes.
+async fn create_channel(visit: &Visit, name: &str) -> Result<Vec<String>, PageError> {
+    let json = Edits::without_stored(visit, channel_form(visit, "name")).patch(visit)?;
 
     // The form's JSON replaces this body, so that the API validates the input and words the errors.
     let placeholder = ChannelDefinition::new(ChannelKind::Webhook, "");
@@ -239,11 +232,15 @@ async fn put_channel(visit: &Visit, name: &str) -> Result<Vec<String>, PageError
 }
 
 pub(crate) async fn save_channel(visit: Arc<Visit>) -> PageResult {
-    let name = match visit.fields.given("edit") {
-        Some(name) => name,
-        None => require_unused_name(&visit, "name", channel_names(&visit).await?.into_iter())?,
+    let notes = if let Some(name) = visit.fields.given("edit") {
+        let edits = channel_edits(&visit, name).await?;
+        let request = visit.api.update_channel(name, &Value::Null).json(edits.patch(&visit)?);
+        edits.form.publish_labels(&visit);
+        visit.in_namespace(request).await?.notes
+    } else {
+        let name = require_unused_name(&visit, "name", channel_names(&visit).await?)?;
+        create_channel(&visit, name).await?
     };
-    let notes = put_channel(&visit, name).await?;
     Ok(saved::respond(&visit, &notes, "/alerts?done=edit"))
 }
 
@@ -257,25 +254,13 @@ pub(crate) async fn rule(visit: Arc<Visit>) -> PageResult {
     }
 
     let channels = channel_names(&visit).await?;
-    let choices: Vec<&str> = channels.iter().map(String::as_str).collect();
-
-    let mut form = Form(rule_sections(&visit, &choices));
-    form.read_input(&visit);
-    if !visit.is_post {
-        prefill_rule(&visit, &mut form).await?;
-    }
-
-    match &channels[..] {
-        [] => {
-            // The new channel's name goes into the field `channel`, because `name` holds the rule's name.
-            let name_field = "channel";
-            form.append(channel_form(&visit, name_field));
-            // Suggest a name, which the visitor can change.
-            form.set_if_empty(name_field, "ops");
+    let mut form = match visit.fields.given("edit") {
+        Some(name) => {
+            let edits = rule_edits(&visit, name, &channels).await;
+            Edits::or_input(&visit, edits, rule_form(&visit, &channels))?.form
         }
-        [only_channel] => form.set_if_empty("channels", only_channel),
-        _ => {}
-    }
+        None => new_rule_form(&visit, &channels),
+    };
 
     if let Some(task) = watched_task {
         ask_only_for_channel(&mut form);
@@ -283,6 +268,26 @@ pub(crate) async fn rule(visit: Arc<Visit>) -> PageResult {
     }
     // `show` uses this title only for a new rule, and "Edit …" for an existing one.
     Ok(show(&visit, visit.t("New alert rule"), form))
+}
+
+fn new_rule_form(visit: &Visit, channels: &[String]) -> Form {
+    let mut form = rule_form(visit, channels);
+    if channels.is_empty() {
+        // The new channel's name goes into the field `channel`, because `name` holds the rule's name.
+        form.append(channel_form(visit, "channel"));
+    }
+    form.read_input(visit);
+
+    if !visit.is_post {
+        // By default, a new rule alerts on the first failed run, and on lost runs.
+        form.set_if_empty("failed", "1");
+        form.set_if_empty("lost", "true");
+        form.set_if_empty("channel", "ops");
+    }
+    if let [only_channel] = channels {
+        form.set_if_empty("channels", only_channel);
+    }
+    form
 }
 
 /// The task whose button "Alert me" has led to the form. `None` after a submission, so that no error is folded away.
@@ -310,75 +315,84 @@ fn ask_only_for_channel(Form(sections): &mut Form) {
     }
 }
 
-/// Fills the form from the rule that is being edited, or else with the defaults for a new rule.
-async fn prefill_rule(visit: &Visit, form: &mut Form) -> Result<(), PageError> {
-    // By default, a new rule alerts on the first failed run, and on lost runs.
-    let Some(name) = visit.fields.given("edit") else {
-        form.set_if_empty("failed", "1");
-        form.set_if_empty("lost", "on");
-        return Ok(());
-    };
-
+async fn rule_edits(visit: &Visit, name: &str, channels: &[String]) -> Result<Edits, PageError> {
+    // The API spells out a rule's defaults, so the form shows every condition that holds.
     let stored = visit.in_namespace(visit.api.get_alert(name)).await?.definition;
-    let json = serde_json::to_string(&stored).expect("plain structs always encode");
-    form.fill(&json, &visit.times);
-
-    // The field `failed` holds the number of failures in a row that cause an alert. The API's default is 1, so a
-    // stored rule may omit the number. The form must show it, because an empty field turns failure alerts off.
-    let alerts_on_failure = match stored.when {
-        Some(conditions) => conditions.failed.is_some(),
-        // The default conditions include failures.
-        None => true,
-    };
-    if alerts_on_failure {
-        form.set_if_empty("failed", "1");
-    }
-    Ok(())
+    let mut form = rule_form(visit, channels);
+    form.fill_from(&stored, &visit.times);
+    Edits::new(visit, form)
 }
 
-/// Stores the submitted alert rule. If the form also describes a new channel, creates that first.
 pub(crate) async fn save_rule(visit: Arc<Visit>) -> PageResult {
-    let name = submitted_rule_name(&visit).await?;
-    let mut form = submitted_rule_form(&visit);
-    if !has_condition(&visit, &form)? {
-        return Err(PageError::bad_request(visit.t("Choose at least one condition.")));
-    }
+    let saved_rule = match visit.fields.given("edit") {
+        Some(name) => update_rule(&visit, name).await?,
+        None => create_rule(&visit).await?,
+    };
 
-    // If the namespace has no channel yet, the form has fields to create one. The rule then sends to that channel.
-    if describes_new_channel(&visit) {
-        let channel_name = create_submitted_channel(&visit).await?;
-        form.set_if_empty("channels", channel_name);
-    }
-    if form.get("channels").is_empty() {
-        return Err(PageError::bad_request(visit.t("Choose at least one channel.")));
-    }
-
-    let saved_rule = put_rule(&visit, name, &form).await?;
     let next_page = page_after_saving(&visit, &saved_rule).await;
     Ok(saved::respond(&visit, &saved_rule.notes, next_page))
 }
 
-/// Whether the submitted rule form includes the fields for a new channel. One of them is `kind`, the channel's service.
-fn describes_new_channel(visit: &Visit) -> bool {
-    visit.fields.given("kind").is_some()
+async fn update_rule(visit: &Visit, name: &str) -> Result<Alert, PageError> {
+    let edits = rule_edits(visit, name, &channel_names(visit).await?).await?;
+    let patch = edits.patch(visit)?;
+    require_condition_and_channel(visit, &edits.form)?;
+
+    edits.form.publish_labels(visit);
+    let request = visit.api.update_alert(name, &Value::Null).json(patch);
+    Ok(visit.in_namespace(request).await?)
 }
 
-/// Creates the channel that the submitted rule form describes, and returns its name. Fails if the name is taken.
-async fn create_submitted_channel(visit: &Visit) -> Result<&str, PageError> {
-    let taken_names = channel_names(visit).await?;
-    let name = require_unused_name(visit, "channel", taken_names.into_iter())?;
-    put_channel(visit, name).await?;
-    Ok(name)
-}
+/// Creates the submitted rule, together with its channel if the form describes one.
+async fn create_rule(visit: &Visit) -> Result<Alert, PageError> {
+    let rules = visit.in_namespace(visit.api.list_alerts()).await?.alerts;
+    let name = require_unused_name(visit, "name", rules.into_iter().map(|rule| rule.name))?;
 
-/// Stores the rule in `form` under `name`, and returns it as the API has saved it.
-async fn put_rule(visit: &Visit, name: &str, form: &Form) -> Result<Alert, PageError> {
-    let json = form.to_json(visit)?;
+    // `kind` is the service of a new channel.
+    let new_channel = match visit.fields.given("kind") {
+        Some(_) => Some(require_unused_name(visit, "channel", channel_names(visit).await?)?),
+        None => None,
+    };
+
+    // Any channel's name makes the form have the field `channels`.
+    let mut form = rule_form(visit, &[String::new()]);
+    form.read_input(visit);
+    form.set_if_empty("channels", new_channel.unwrap_or_default());
+    require_condition_and_channel(visit, &form)?;
 
     // The client requires a typed body. Replace it with the form's raw JSON, so that the API validates the input.
-    let placeholder = AlertDefinition::default();
-    let request = visit.api.put_alert(name, &placeholder).json(json);
-    Ok(visit.in_namespace(request).await?)
+    let request = visit.api.put_alert(name, &AlertDefinition::default());
+    let request = visit.in_namespace(request.json(form.to_json(visit)?));
+    let Some(channel) = new_channel else {
+        return Ok(request.await?);
+    };
+
+    // A rule that is refused must leave no channel behind. The dry run finds the errors that do not depend on that.
+    match request.clone().param("dry_run", true).await {
+        Err(error) if error.code() != Some(&Code::UnknownChannel) => return Err(error.into()),
+        _ => create_channel(visit, channel).await?,
+    };
+    let created = request.await.map_err(PageError::from);
+    if created.as_ref().is_err_and(|error| error.status.is_client_error()) {
+        // If this fails too, the form returns with the channel among its choices.
+        let _ = visit.in_namespace(visit.api.delete_channel(channel)).await;
+    }
+    created
+}
+
+/// Refuses a rule without a condition on runs, to which the API would give its default conditions.
+fn require_condition_and_channel(visit: &Visit, form: &Form) -> Result<(), PageError> {
+    let conditions = ["failed", "late", "longer", "no_success", "lost", "skipped"];
+    if conditions.iter().all(|name| form.get(name).is_empty()) && form.get("overdue") != "true" {
+        let detail =
+            visit.t("Choose at least one condition on runs. The cluster's problems can only be reported in addition.");
+        return Err(PageError::bad_request(detail).about("failed"));
+    }
+
+    if form.get("channels").is_empty() {
+        return Err(PageError::bad_request(visit.t("Choose at least one channel.")).about("channels"));
+    }
+    Ok(())
 }
 
 /// Returns the path of the page to show after saving `rule`. Its query parameter `done` selects the page's message.
@@ -393,32 +407,6 @@ async fn page_after_saving(visit: &Visit, rule: &Alert) -> &'static str {
         // Some Raft groups have not confirmed the change yet.
         "/alerts?done=partly"
     }
-}
-
-/// Returns the name of the rule that is being edited, or else the name typed in for a new rule, which must be unused.
-async fn submitted_rule_name(visit: &Visit) -> Result<&str, PageError> {
-    if let Some(name) = visit.fields.given("edit") {
-        return Ok(name);
-    }
-
-    let rules = visit.in_namespace(visit.api.list_alerts()).await?.alerts;
-    require_unused_name(visit, "name", rules.into_iter().map(|rule| rule.name))
-}
-
-/// Builds the rule form and fills it with the visitor's input. The result is for saving, not for display.
-fn submitted_rule_form(visit: &Visit) -> Form {
-    // `rule_sections` omits the field `channels` if there are no channels. One placeholder keeps the field, and saves
-    // fetching the real names.
-    let placeholder_channels = [""];
-    let mut form = Form(rule_sections(visit, &placeholder_channels));
-    form.read_input(visit);
-    form
-}
-
-/// Whether the rule form has at least one alert condition filled in.
-fn has_condition(visit: &Visit, form: &Form) -> Result<bool, PageError> {
-    let conditions_json = form.json_of_paths(visit, |path| path.starts_with("when."))?;
-    Ok(conditions_json != "{}")
 }
 
 /// Whether the API responds with 404 for any of these tasks. Other errors are ignored.

@@ -41,10 +41,11 @@ export function labelCells() {
   }
 }
 
-/** A page and its status; `null` without an answer. */
-export async function load(url, isRefresh = true) {
+/** A page and its status; `null` without an answer. With a `body`, it submits a form. */
+export async function load(url, isRefresh = true, body = undefined) {
   try {
-    const answer = await fetch(url, { headers: { accept: "text/html", ...(isRefresh && { "xcron-refresh": "true" }) }, signal: AbortSignal.timeout(TIMEOUT_MS) });
+    const headers = { accept: "text/html", ...(isRefresh && { "xcron-refresh": "true" }) };
+    const answer = await fetch(url, { method: body ? "POST" : "GET", body, headers, signal: AbortSignal.timeout(TIMEOUT_MS) });
     return { status: answer.status, page: new DOMParser().parseFromString(await answer.text(), "text/html") };
   } catch {
     return null;

@@ -39,6 +39,28 @@ async fn the_form_has_a_field_for_every_value_of_a_definition() {
     assert_eq!(paths, wanted);
 }
 
+const NO_LEADER: &str = r#"{"status":503,"code":"unavailable","detail":"no leader"}"#;
+
+#[tokio::test]
+async fn an_edit_keeps_its_input_without_a_leader() {
+    let host = FakeHost::new(&[("/v1/tasks", 503, NO_LEADER)]);
+    let (_, page) = host
+        .page("POST", "/tasks/t/edit", "do=save&revision=3&name=typed")
+        .await;
+    assert!(page.contains(r#"name="name" value="typed""#), "{page}");
+    assert!(page.contains(r#"name="revision" value="3""#), "{page}");
+}
+
+#[tokio::test]
+async fn a_form_whose_page_cannot_be_loaded_can_be_sent_again() {
+    let host = FakeHost::new(&[("/v1/tokens", 503, NO_LEADER)]);
+    let (_, page) = host.page("POST", "/tokens", "name=typed&scope=read").await;
+    assert!(
+        page.contains(r#"name="name" value="typed""#) && page.contains("Try again"),
+        "{page}"
+    );
+}
+
 #[tokio::test]
 async fn a_field_of_another_kind_of_schedule_is_not_sent() {
     let host = FakeHost::new(&[]);

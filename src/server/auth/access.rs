@@ -275,6 +275,12 @@ impl Access {
         }
     }
 
+    /// Fails as a request with this token would.
+    pub(crate) fn check_token(&self, token: &str) -> Result<(), ApiError> {
+        self.owner(TokenDigest::of(token))?;
+        Ok(())
+    }
+
     /// The token of a request. An old cookie does not keep anybody from a node that needs no token. Neither does the token of
     /// another service, such as a proxy.
     fn token<'h>(&self, headers: &'h HeaderMap) -> Option<&'h str> {

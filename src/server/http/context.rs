@@ -12,6 +12,7 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use uuid::Uuid;
 
+use crate::auth::access::Access;
 use crate::auth::audit::Audit;
 use crate::http::bodies::Bodies;
 use xcron_runtime::clock::{Clock, SystemClock};
@@ -45,6 +46,8 @@ pub(crate) struct Server {
     /// Where changes and refusals are recorded.
     pub(crate) audit: Audit,
     pub(crate) clock: Arc<dyn Clock>,
+    /// Checks the token of a login to the dashboard. `None` without a server.
+    pub(crate) access: Option<Access>,
 }
 
 impl Server {
@@ -53,6 +56,7 @@ impl Server {
         Self {
             stopping: None,
             audit: Audit::default(),
+            access: None,
             clock: Arc::new(SystemClock::default()),
         }
     }

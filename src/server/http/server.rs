@@ -279,6 +279,7 @@ async fn connection(
         stopping: Some(stopping.clone()),
         audit: admission.parts.audit.clone(),
         clock: admission.parts.clock.clone(),
+        access: Some(admission.parts.access.clone()),
     });
     let accepted_host = AcceptedHost::default();
     let service = service_fn(move |request| admission.respond(request, &client, &own_slot, &server, &accepted_host));

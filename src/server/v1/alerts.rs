@@ -18,7 +18,7 @@ use xcron_core::features::alerts::coverage::has_incident_channel;
 use xcron_core::features::alerts::rows::KeptMessage;
 use xcron_core::features::alerts::rule::{Rule, RuleOption};
 use xcron_core::form::rule::{NO_INCIDENT_CHANNEL, refuse_condition_in_place_of_failures};
-use xcron_types::alerts::{Alert, AlertDefinition, AlertMessageList, ListedMessage};
+use xcron_types::alerts::{Alert, AlertConditions, AlertDefinition, AlertMessageList, ListedMessage};
 use xcron_types::id::DEFAULT;
 use xcron_types::json::{Invalid, Timestamp, malformed};
 use xcron_types::problem::Code;
@@ -227,6 +227,22 @@ fn refuse_cluster_without_incidents(rule: &Rule, request: &ResourceRequest) -> R
     Ok(())
 }
 
+/// Refuses a patch that removes a rule's last condition but leaves an option, because the default conditions would then
+/// apply.
+fn refuse_options_without_condition(when: Option<AlertConditions>) -> Result<(), Invalid> {
+    let Some(mut conditions) = when else { return Ok(()) };
+    conditions.cluster = None;
+    conditions.incidents = None;
+    conditions.fallback = false;
+
+    if when != Some(conditions) && conditions == AlertConditions::default() {
+        return Err(malformed(
+            "`when` must have at least one condition besides `cluster`, `incidents` and `fallback`",
+        ));
+    }
+    Ok(())
+}
+
 impl ApiResource for Rule {
     const NAME: &'static str = "The alert rule's name: 1 to 64 letters, digits and `._:-`.";
     const EXAMPLE: &'static str = "billing-failures";
@@ -248,6 +264,9 @@ impl ApiResource for Rule {
 
     /// Validates a rule's definition, and converts it to the stored form.
     fn from_definition(request: &ResourceRequest, given: AlertDefinition) -> Result<Self, Invalid> {
+        if request.is_patch && request.stored_resource::<Self>().is_ok_and(|old| !old.ignores_tasks()) {
+            refuse_options_without_condition(given.when)?;
+        }
         let mut rule = Self::read(given, request.api.clock.wall_ms())?;
 
         // Only a token for all namespaces may see details of the cluster's nodes. For other callers, refuse a rule that

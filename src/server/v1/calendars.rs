@@ -22,6 +22,9 @@ use xcron_types::tokens::Scope;
 
 mod dry_run;
 
+/// How many tasks the refusal to delete their calendar names.
+const TASKS_NAMED: usize = 3;
+
 #[inline]
 pub(crate) fn routes() -> Routes {
     resource::routes::<xcron_schedule::Calendar>([&LIST, &GET, &PUT, &DELETE])
@@ -108,6 +111,26 @@ async fn count_tasks_blocking_delete(request: &ResourceRequest) -> Result<u64, A
     result.map_err(failed_read_error)
 }
 
+/// Names some of the pending tasks that use the calendar, as in " (a, b)". Empty if they cannot be read.
+async fn names_of_tasks(request: &ResourceRequest) -> String {
+    let Ok(calendar) = request.stored_resource() else {
+        return String::new();
+    };
+    let reading = dry_run::read_calendar_tasks(&request.api, &request.caller, &request.name, calendar, calendar);
+    let Some(Ok(found)) = within(request.timeout(), Box::pin(reading)).await else {
+        return String::new();
+    };
+
+    let mut ids: Vec<&str> = found.tasks.iter().take(TASKS_NAMED).map(|task| task.id.id()).collect();
+    if ids.is_empty() {
+        return String::new();
+    }
+    if found.tasks.len() > TASKS_NAMED {
+        ids.push("…");
+    }
+    format!(" ({})", ids.join(", "))
+}
+
 impl ApiResource for xcron_schedule::Calendar {
     const NAME: &'static str = "The calendar's name: 1 to 64 letters, digits and `._:-`.";
     const EXAMPLE: &'static str = "cn";
@@ -190,8 +213,9 @@ impl ApiResource for xcron_schedule::Calendar {
         let task_count = count_tasks_blocking_delete(request).await?;
         if task_count > 0 {
             let plural = if task_count == 1 { "" } else { "s" };
+            let names = names_of_tasks(request).await;
             let message = format!(
-                "the calendar is used by {task_count} pending task{plural}; it can be deleted once none uses it"
+                "the calendar is used by {task_count} pending task{plural}{names}; it can be deleted once none uses it"
             );
             return Err(ApiError::new(Code::CalendarInUse, message));
         }

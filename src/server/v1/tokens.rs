@@ -16,7 +16,7 @@ use xcron_cluster::router::CallResult;
 use xcron_core::access::{self, TOKEN_PREFIX, TokenDigest};
 use xcron_core::directory::{Directory, Edit};
 use xcron_types::id::Namespace;
-use xcron_types::json::{Duration, Invalid, Timestamp, must_be};
+use xcron_types::json::{Duration, Invalid, Timestamp, malformed, must_be};
 use xcron_types::limits::TOKEN_NAME_CHARS_MAX;
 use xcron_types::problem::Code;
 use xcron_types::tokens::{CreatedToken, Identity, NewToken, Scope, Token, TokenList, TokenRevoked};
@@ -120,6 +120,10 @@ fn validate(new: &NewToken) -> Result<(), Invalid> {
             format!("1 to {TOKEN_NAME_CHARS_MAX} letters, digits and . _ -, other than {ANYBODY} and {OPERATOR}");
         return Err(must_be("name", valid));
     }
+    // No URL can have these as a segment, so the token could not be revoked.
+    if matches!(new.name.as_str(), "." | "..") {
+        return Err(malformed("`name` must not be . or .."));
+    }
     match new.expires_in {
         Some(lifetime) if !(LIFETIME_MIN..=LIFETIME_MAX).contains(&lifetime) => Err(must_be(
             "expires_in",
@@ -153,7 +157,8 @@ impl PathParameter for TokenName {
     const EXAMPLE: &str = "deploy";
 
     fn parse(text: String) -> Result<Self, ApiError> {
-        Ok(Self(text))
+        // A stored token may be named `.` or `..`, whose dots clients escape twice.
+        Ok(Self(text.replace("%2E", ".")))
     }
 }
 

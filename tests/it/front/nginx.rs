@@ -122,7 +122,7 @@ async fn the_configuration_of_the_manual_serves_forms_events_and_batches() {
         return;
     };
     let origin = format!("Origin: {}", site.url);
-    let login = site.ask("/login", &["-i", "-H", &origin, "-d", "token=xcron_t"]);
+    let login = site.ask("/login", &["-i", "-H", &origin, "-d", &format!("token={}", site.token)]);
     assert!(login.contains(" 303 ") && login.contains("; Secure"), "{login}");
 
     site.ask("/v1/tasks/t", &["-X", "DELETE", "-H", "X-Forwarded-For: 192.0.2.7"]);

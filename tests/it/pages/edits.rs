@@ -154,7 +154,9 @@ async fn an_edit_changes_only_what_was_typed() {
         call(&mut browser, Method::PUT, &path, definition.clone()).await;
         let mut wanted = call(&mut browser, Method::GET, &path, Value::Null).await;
         let review = edit(&mut browser, id, (field, typed)).await;
-        assert_eq!(review.matches("<ins>").count(), 1, "{id}: {review}");
+        // The new body gains one member, and loses another.
+        let changes = if field == "body" { 2 } else { 1 };
+        assert_eq!(review.matches("<ins>").count(), changes, "{id}: {review}");
         let stored = call(&mut browser, Method::GET, &path, Value::Null).await;
         let (parent, name) = pointer.rsplit_once('/').expect("a pointer");
         wanted.pointer_mut(parent).expect("an object")[name] = expected;

@@ -85,7 +85,7 @@ fn collect_run_changes(tasks: &[Task], old: &Arc<Calendar>, new: &Arc<Calendar>,
 #[derive(Default)]
 pub(super) struct CalendarTasks {
     /// The tasks, without their callback bodies.
-    tasks: Vec<Task>,
+    pub(super) tasks: Vec<Task>,
     has_more: bool,
     /// How the calendar's new version affects the past dates of these tasks.
     pub(super) notes: Vec<String>,
