@@ -7,7 +7,7 @@ use crate::complain;
 use crate::online::{Api, Online};
 use crate::output::Show;
 use crate::output::table::{Column, Row, Table, optional};
-use crate::output::words::{api_word, for_people};
+use crate::output::words::{api_word, for_people, run_state};
 use crate::task::failed;
 use crate::task::paging::{Items, require_all_groups};
 use crate::task::schedule::{in_zone_of, look_up_zone};
@@ -336,9 +336,9 @@ fn reaches_back_to(runs: &Items<Run>, time: Timestamp) -> bool {
 }
 
 fn status(run: &Run) -> String {
-    match (run.verdict.map(|verdict| for_people(verdict.name())), run.progress) {
+    match (run.verdict.map(|verdict| run_state(verdict, run.state)), run.progress) {
         (Some(verdict), _) if run.dues > 1 => format!("{verdict} ({} runs)", run.dues),
-        (Some(verdict), _) => verdict.to_owned(),
+        (Some(verdict), _) => verdict,
         (None, Some(progress)) => format!("{} {:.0}%", run.status, progress * 100.0),
         (None, None) => run.status.to_string(),
     }

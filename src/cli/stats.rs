@@ -4,7 +4,7 @@ use std::process::ExitCode;
 
 use crate::online::{Api, Online};
 use crate::output::table::{Column, Table, rows};
-use crate::output::words::for_people;
+use crate::output::words::{for_people, state_name};
 use crate::output::{Form, Show};
 use crate::print;
 use crate::task::paging::require_all_groups;
@@ -12,6 +12,7 @@ use crate::values::{TimeFlag, on_node_clock, past_timestamp};
 use xcron_types::json::Duration;
 use xcron_types::runs::{Stats, StatsBucket, StatsQuery, VerdictCounts};
 use xcron_types::text::thousands;
+use xcron_types::v1::{RunState, Verdict};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -44,10 +45,10 @@ pub(super) struct Args {
 const BUCKETS: Table<StatsBucket> = Table {
     columns: &[
         Column::time("from", |bucket| bucket.at.to_string()),
-        Column::text("delivered", |bucket| bucket.counts.delivered.to_string()),
-        Column::text("failed", |bucket| bucket.counts.failed.to_string()),
-        Column::text("skipped", |bucket| bucket.counts.skipped.to_string()),
-        Column::text("cancelled", |bucket| bucket.counts.cancelled.to_string()),
+        Column::text("delivered", |bucket| bucket.count(RunState::Succeeded).to_string()),
+        Column::text("failed", |bucket| bucket.count(RunState::Failed).to_string()),
+        Column::text("skipped", |bucket| bucket.count(RunState::Skipped).to_string()),
+        Column::text("cancelled", |bucket| bucket.count(RunState::Cancelled).to_string()),
     ],
     id: |bucket| bucket.at.to_string(),
     if_empty: "no runs",
@@ -98,12 +99,25 @@ impl Args {
         // The API says "delivered", which a terminal shows as "succeeded". The other outcomes have only one name.
         let success_word = for_people("delivered");
         print(&format!(
-            "{} {}, {} failed, {} skipped, {} cancelled\n",
-            thousands(stats.total.delivered),
+            "{} {}, {} failed, {} skipped, {} cancelled",
+            thousands(stats.count(RunState::Succeeded)),
             success_word,
-            thousands(stats.total.failed),
-            thousands(stats.total.skipped),
-            thousands(stats.total.cancelled)
-        ))
+            thousands(stats.count(RunState::Failed)),
+            thousands(stats.count(RunState::Skipped)),
+            thousands(stats.count(RunState::Cancelled))
+        ))?;
+
+        for (_, state) in RunState::ALL {
+            let has_column = Verdict::ALL
+                .iter()
+                .any(|(_, verdict)| state == RunState::from(*verdict));
+            if !has_column && stats.count(state) > 0 {
+                print(&format!(", {} {}", thousands(stats.count(state)), state_name(state)))?;
+            }
+        }
+        if stats.approximate {
+            print("; the oldest failures count as failed even if they are closed")?;
+        }
+        print("\n")
     }
 }

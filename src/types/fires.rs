@@ -9,7 +9,7 @@ use crate::limits::{REDRIVES_MAX, URL_BYTES_MAX};
 use crate::named_enum;
 use crate::problem::Code;
 use crate::runs::RunStatus;
-use crate::v1::{AttemptError, AttemptResponse, Outcome, Trigger};
+use crate::v1::{AttemptError, AttemptResponse, FailureResolution, Outcome, Trigger};
 
 /// A page of a task's history.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -20,6 +20,9 @@ pub struct FirePage {
     /// The runs that have started and have no verdict yet, newest first. Only the first page has them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub in_progress: Vec<FireInProgress>,
+    /// With `open_failure`: how that failure was closed, if it is no longer open.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resolution: Option<FailureResolution>,
     /// The `page_token` of the next page; null on the last one.
     pub next_page_token: Option<String>,
 }
@@ -83,6 +86,9 @@ pub struct Attempt {
     /// The details of a TLS, proxy or OAuth failure, such as `certificate_expired`, or of a rejected response, such as `not_json`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cause: Option<String>,
+    /// How the long job that the attempt started has ended, such as `job_failed` or `heartbeat_lost`, if that is known.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job_reason: Option<String>,
     /// Whether any part of the request may have left the node.
     pub sent: bool,
     /// The id of the node that made the attempt.

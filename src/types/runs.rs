@@ -1,5 +1,7 @@
 //! The runs of all tasks of a namespace, and their counts over time.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -8,7 +10,7 @@ use crate::json::{Duration, Timestamp};
 use crate::limits::URL_BYTES_MAX;
 use crate::named_enum;
 use crate::task::Verdict;
-use crate::v1::{ID_PATTERN, Trigger};
+use crate::v1::{FailureResolution, ID_PATTERN, RunState, Trigger};
 
 named_enum! {
     /// `running`: a long job that has not reported its result. `retrying`: waiting for its next attempt. `finished`: it has a verdict.
@@ -81,6 +83,15 @@ pub struct Run {
     pub status: RunStatus,
     /// The final result; null while the run is in progress.
     pub verdict: Option<Verdict>,
+    /// What has become of a finished run, if its verdict does not say that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<RunState>,
+    /// Whether a retry of the run has a newer entry. Absent if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub superseded: bool,
+    /// How the run's failure was closed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub resolution: Option<FailureResolution>,
     /// The reason for the run's verdict, or how its last attempt ended, such as `http_200`, `timeout` or `misfire`.
     /// Null for a running job.
     pub reason: Option<String>,
@@ -114,6 +125,26 @@ pub struct Run {
     /// The start of the job's message and output, or else of the last response or error, if it was captured. Requires scope `write`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub excerpt: Option<String>,
+}
+
+impl Run {
+    /// What has become of the run.
+    pub fn run_state(&self) -> RunState {
+        match self.verdict {
+            Some(verdict) => self.state.unwrap_or(verdict.into()),
+            None => self.status.into(),
+        }
+    }
+}
+
+impl From<RunStatus> for RunState {
+    fn from(status: RunStatus) -> Self {
+        match status {
+            RunStatus::Running => Self::Running,
+            RunStatus::Retrying => Self::Retrying,
+            RunStatus::Finished | RunStatus::Unknown => Self::Unknown,
+        }
+    }
 }
 
 impl Page for RunPage {
@@ -161,6 +192,14 @@ pub struct Stats {
     pub step: Duration,
     /// The counts for the whole time range.
     pub total: VerdictCounts,
+    /// The number of runs in each state. Unlike `total`, it counts a retried run only once. A repaired run counts as
+    /// `succeeded`. Absent if the verdicts say the same.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub states: Option<StateCounts>,
+    /// Whether there were too many failures to look at, so that the oldest count as `failed` even if they are closed.
+    /// Absent if false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub approximate: bool,
     /// The counts of each step, oldest first. Buckets begin at multiples of `step` since 1970 in UTC, so the first and the last may be
     /// shorter.
     pub buckets: Vec<StatsBucket>,
@@ -170,13 +209,47 @@ pub struct Stats {
 }
 
 /// The counts of the runs that ended in one time bucket.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct StatsBucket {
     /// The start of the bucket.
     pub at: Timestamp,
     /// The counts.
     #[serde(flatten)]
     pub counts: VerdictCounts,
+    /// The number of runs in each state. Absent if the verdicts say the same.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub states: Option<StateCounts>,
+}
+
+/// Numbers of runs, by the name of their [`RunState`].
+pub type StateCounts = BTreeMap<String, u64>;
+
+impl Stats {
+    /// The number of runs in `state`, in the whole time range.
+    pub fn count(&self, state: RunState) -> u64 {
+        count_state(self.total, self.states.as_ref(), state)
+    }
+}
+
+impl StatsBucket {
+    /// The number of runs in `state`.
+    pub fn count(&self, state: RunState) -> u64 {
+        count_state(self.counts, self.states.as_ref(), state)
+    }
+}
+
+fn count_state(verdicts: VerdictCounts, states: Option<&StateCounts>, state: RunState) -> u64 {
+    if let Some(states) = states {
+        return states.get(state.name()).copied().unwrap_or(0);
+    }
+
+    match state {
+        RunState::Succeeded => verdicts.delivered,
+        RunState::Failed => verdicts.failed,
+        RunState::Skipped => verdicts.skipped,
+        RunState::Cancelled => verdicts.cancelled,
+        _ => 0,
+    }
 }
 
 /// The number of runs with each verdict.

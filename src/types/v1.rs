@@ -40,7 +40,7 @@ pub use explanation::{Explanation, FieldChange, Preview, RenderedRequest, Schedu
 pub use info::{
     ClaimedRun, Pause, QueuedRun, RetryingRun, RunCounts, RunningJob, TaskCounts, TaskInfo, TaskPage, UnfinishedWork,
 };
-pub use outcome::{FailureResolution, Outcome, ResolvedBy, Trigger};
+pub use outcome::{FailureResolution, Outcome, ResolvedBy, RunState, Trigger};
 pub use period::{PeriodPolicy, PeriodUnit};
 pub use results::{BatchResponse, BatchResult, TaskDeleted, TaskRevision};
 pub use retry::{Retry, RetryPatch, RetryPreset, RetryRule};

@@ -2,7 +2,7 @@
 //! cannot control the terminal.
 
 use crate::output::times::Times;
-use xcron_types::fires::{Attempt, AttemptReport};
+use xcron_types::fires::{Attempt, AttemptReport, ReportedStatus};
 use xcron_types::text::{escaped, escaped_except};
 use xcron_types::v1::AttemptResponse;
 
@@ -70,6 +70,13 @@ impl AttemptWriter {
 
         if let Some(report) = &attempt.report {
             self.write_report("report", report, times);
+        }
+        let has_final_report = attempt
+            .report
+            .as_ref()
+            .is_some_and(|report| report.status != ReportedStatus::Running);
+        if !has_final_report && let Some(reason) = &attempt.job_reason {
+            self.indented_line(2, &format!("the job ended: {reason}"));
         }
         // A late report is a heartbeat or a final report that arrived after the job had ended.
         if let Some(report) = &attempt.late_report {

@@ -6,16 +6,16 @@ use crate::online::Api;
 use crate::output::Show;
 use crate::output::table::{Column, Row, Table, optional, rows};
 use crate::output::times::Times;
-use crate::output::words::for_people;
+use crate::output::words::{for_people, run_state};
 use crate::task::attempts::{excerpt, format_run, reason};
 use crate::task::ids::validate_task_id;
 use crate::task::paging::Items;
 use crate::task::schedule::look_up_zone;
-use crate::{complain, print};
+use crate::{complain, print, terminal};
 use xcron_client::Client;
 use xcron_types::fires::{Attempt, FireInProgress, FirePage};
 use xcron_types::text::escaped;
-use xcron_types::v1::Outcome;
+use xcron_types::v1::{Outcome, Trigger};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct History {
@@ -38,7 +38,7 @@ const COLUMNS: &[Column<Fire>] = &[
         for_people(run.outcome.trigger.name()).to_owned()
     })
     .minor(),
-    Column::text("verdict", |run| for_people(run.outcome.verdict.name()).to_owned()),
+    Column::text("verdict", status),
     Column::text("reason", |run| {
         reason(&run.outcome.reason, run.outcome.cause.as_deref())
     }),
@@ -92,8 +92,9 @@ impl History {
             for Row { value: run, .. } in &runs.rows {
                 let (due, outcome) = (due(run, &times).concat(), &run.outcome);
                 let heading = format!(
-                    "run due {due}: {} ({})",
-                    for_people(outcome.verdict.name()),
+                    "{} due {due}: {} ({})",
+                    noun(outcome.trigger),
+                    run_state(outcome.verdict, outcome.state),
                     outcome.reason
                 );
                 print(&format_run(&heading, &run.log, &times))?;
@@ -126,12 +127,21 @@ const IN_PROGRESS: Table<FireInProgress> = Table {
     if_empty: "",
 };
 
+/// What an entry of the history is. A call to `on_result` only reports a run, so its failure is not the run's.
+fn noun(trigger: Trigger) -> &'static str {
+    match trigger {
+        Trigger::Result => "result notification",
+        _ => "run",
+    }
+}
+
 fn heading(run: &FireInProgress, times: &Times) -> String {
     let next = run
         .retry_at
         .map(|at| format!(", attempt {} at {}", run.attempts + 1, times.format(at)));
     format!(
-        "run due {}{}: {}{}",
+        "{} due {}{}: {}{}",
+        noun(run.trigger),
         times.format(run.due_at),
         own_body(run.body.as_deref(), run.note.as_deref()).concat(),
         run.status,
@@ -171,6 +181,15 @@ fn due(run: &Fire, times: &Times) -> Vec<String> {
         .concat(),
         dues => vec![format!("{due} and {} after it", dues - 1)],
     }
+}
+
+/// A narrow terminal omits the column of triggers, so the status itself says if it is a notification's.
+fn status(run: &Fire) -> String {
+    let state = run_state(run.outcome.verdict, run.outcome.state);
+    if run.outcome.trigger == Trigger::Result && terminal::width().is_some() {
+        return format!("notification {state}");
+    }
+    state
 }
 
 fn attempts(run: &Fire, times: &Times) -> Vec<String> {

@@ -144,6 +144,10 @@ fn status(task: &TaskInfo) -> String {
 }
 
 fn health(task: &TaskInfo) -> String {
+    if let Some(state) = task.state_beyond_health() {
+        return crate::output::words::state_name(state);
+    }
+
     match task.health {
         v1::Health::Unknown => status(task),
         v1::Health::Failing if task.consecutive_failures > 1 => format!("failing ({}x)", task.consecutive_failures),

@@ -1,12 +1,14 @@
 //! The API's access to the list of runs and to their counts, and the calls between nodes for it.
 //!
-//! `runs/requests.rs` asks the groups, `runs/read.rs` reads one of them, and `runs/prune.rs` keeps their rows within bounds.
+//! `runs/requests.rs` asks the groups, `runs/read.rs` reads one of them, `runs/states.rs` looks up what has become of
+//! their runs, and `runs/prune.rs` keeps their rows within bounds.
 
 pub(super) mod requests;
 
 mod output;
 mod prune;
 pub(super) mod read;
+mod states;
 #[cfg(test)]
 mod tests;
 
@@ -18,8 +20,9 @@ use crate::peer::BoxFuture;
 use crate::router::{CallResult, Missing};
 use xcron_core::features::runs::{ByVerdict, RunSummary};
 use xcron_core::target::Target;
-use xcron_core::task::{LiveFire, Outcome, Verdict};
+use xcron_core::task::{LiveFire, Outcome, RunStanding, Verdict};
 use xcron_types::id::TaskId;
+use xcron_types::v1::RunState;
 
 pub use prune::halve_runs;
 
@@ -113,6 +116,8 @@ impl FoundRuns {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RunList {
     pub found: FoundRuns,
+    /// What has become of the runs that were not delivered, by their index in `found`. Empty during a rolling upgrade.
+    pub standings: BTreeMap<usize, RunStanding>,
     pub missing: Vec<Missing>,
 }
 
@@ -138,7 +143,27 @@ pub(super) fn add_counts(buckets: &mut Buckets, at_ms: u64, counts: ByVerdict) {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RunCounts {
     pub buckets: Buckets,
+    /// Empty during a rolling upgrade.
+    pub changes: StateChanges,
     pub missing: Vec<Missing>,
+}
+
+/// The counted outcomes whose verdict no longer describes their run. Sent between nodes, so the format is frozen.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StateChanges {
+    pub changes: Vec<StateChange>,
+    /// Whether the oldest failures were not looked at, because there are too many.
+    pub is_partial: bool,
+}
+
+/// Outcomes of one bucket that have changed alike. Sent between nodes, so the format is frozen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StateChange {
+    pub bucket_start_ms: u64,
+    pub verdict: Verdict,
+    /// `None` means that the runs are counted by their later outcomes.
+    pub state: Option<RunState>,
+    pub runs: u64,
 }
 
 /// Asks one group for a page of runs. Sent between nodes, so the format is frozen.

@@ -29,8 +29,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
 use crate::origin::origin_text;
+use crate::stored::{RecordError, Sections};
 use crate::target::Target;
-use crate::task::{AttemptDetail, FireKey, Outcome, Task, TaskState, Verdict};
+use crate::task::tracking::Resolution;
+use crate::task::{AttemptDetail, FireKey, Outcome, RunStanding, Task, TaskState, Verdict};
 use xcron_types::id::{TaskId, TaskKey};
 use xcron_types::limits::RUN_EXCERPT_BYTES_MAX;
 
@@ -109,13 +111,38 @@ pub fn excerpt(detail: Option<AttemptDetail>) -> String {
 pub struct RunRow {
     pub outcome: Outcome,
     pub summary: RunSummary,
+    /// How the run's failure was closed, if a success did that. The row needs a copy, because it outlives its task.
+    #[serde(skip)]
+    pub resolution: Option<Resolution>,
 }
+
+/// The section of a [`RunRow`] for its resolution.
+const RESOLUTION: u8 = 1;
 
 impl AuxRow for RunRow {
     const KIND: AuxKind = AuxKind::Run;
+    const SECTIONS: &[u8] = &[RESOLUTION];
+
+    fn write_sections(&self, sections: &mut Sections<'_>) {
+        sections.put(RESOLUTION, self.resolution.as_ref());
+    }
+
+    fn read_sections(&mut self, sections: &Sections<'_>) -> Result<(), RecordError> {
+        self.resolution = sections.get("run", RESOLUTION)?;
+        Ok(())
+    }
 }
 
 impl RunRow {
+    /// What has become of the run. `task` is the state of its task, unless that is gone.
+    pub fn standing(&self, task: Option<&TaskState>) -> RunStanding {
+        match (&self.resolution, task) {
+            (Some(resolution), _) => RunStanding::of_resolution(resolution.clone()),
+            (None, Some(task)) => task.standing(&self.outcome),
+            (None, None) => self.outcome.own_state().into(),
+        }
+    }
+
     /// The sort-key prefix of the list for one namespace and verdict. The rest of the key orders runs newest first, and
     /// is comparable across lists and groups.
     pub fn prefix(namespace: &str, verdict: Verdict) -> Vec<u8> {
@@ -130,14 +157,14 @@ impl RunRow {
         [&(!at_ms).to_be_bytes()[..], &[0xff; 33]].concat()
     }
 
-    pub fn own_key(&self) -> AuxKey {
-        let Self { outcome, summary } = self;
-        let mut order = Self::prefix(summary.task.namespace(), outcome.verdict);
+    /// The key of the row for this outcome of `task`.
+    pub fn key_of(task: &TaskId, outcome: &Outcome) -> AuxKey {
+        let mut order = Self::prefix(task.namespace(), outcome.verdict);
         order.extend((!outcome.at_ms).to_be_bytes());
         order.extend((!outcome.fire.due_ms).to_be_bytes());
         order.extend((!outcome.fire.number).to_be_bytes());
         order.extend((!outcome.revision).to_be_bytes());
-        Self::key(order, summary.task.key())
+        Self::key(order, task.key())
     }
 
     /// The number of bytes that this row and its key add to the size of the list.

@@ -3,8 +3,10 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
+use crate::features::jobs::reason_of;
+use crate::reason::Reason;
 use crate::task::secret::UrlVisibility;
-use crate::task::{AttemptDetail, AttemptRecord, BodyFault, Captured, StoredReport};
+use crate::task::{AttemptDetail, AttemptRecord, BodyFault, Captured, StoredReport, TaskState};
 use xcron_types::fires::{Attempt, AttemptReport, ReportedStatus};
 use xcron_types::id::NodeHex;
 use xcron_types::json::Timestamp;
@@ -14,7 +16,7 @@ use xcron_types::v1::{AttemptError, AttemptResponse};
 ///
 /// `visibility` says whether the client may see secrets, in URLs or anywhere else. If not, response bodies, error
 /// messages and the text of a job's reports are omitted, because they could contain some.
-pub fn attempt(record: &AttemptRecord, detail: Option<&AttemptDetail>, visibility: UrlVisibility) -> Attempt {
+fn attempt(record: &AttemptRecord, detail: Option<&AttemptDetail>, visibility: UrlVisibility) -> Attempt {
     let result = convert_result(detail, visibility);
 
     // The worker of a long job reports its result. A late report is one that came after the job had its outcome.
@@ -31,6 +33,7 @@ pub fn attempt(record: &AttemptRecord, detail: Option<&AttemptDetail>, visibilit
         took_ms: record.took_ms,
         reason: record.reason.name().into_owned(),
         cause: cause.map(str::to_owned),
+        job_reason: None,
         sent: record.is_sent,
         node: NodeHex(record.node).to_string(),
         generation: record.generation,
@@ -40,6 +43,40 @@ pub fn attempt(record: &AttemptRecord, detail: Option<&AttemptDetail>, visibilit
         report: report.map(|report| convert_report(report, visibility)),
         late_report: late_report.map(|report| convert_report(report, visibility)),
     }
+}
+
+/// Converts the attempts of one run, and says how the long job of each has ended. `run_reason` is the reason of the
+/// run's outcome, if it has one.
+pub fn attempts<'d>(
+    records: &[AttemptRecord],
+    detail_of: impl Fn(&AttemptRecord) -> Option<&'d AttemptDetail>,
+    state: &TaskState,
+    run_reason: Option<Reason>,
+    visibility: UrlVisibility,
+) -> Vec<Attempt> {
+    let is_about_job = |reason: &Reason| {
+        matches!(
+            reason,
+            Reason::JobSucceeded | Reason::JobFailed | Reason::JobTimeout | Reason::HeartbeatLost
+        )
+    };
+
+    let mut log = Vec::new();
+    for record in records {
+        let detail = detail_of(record);
+
+        // A task remembers only its latest jobs. For older ones, a final report or the run's outcome may tell.
+        let mut ended_jobs = state.jobs.ended().iter();
+        let remembered = ended_jobs.rfind(|job| job.fire == record.fire && job.attempt == record.number);
+        let reported = detail.and_then(|detail| reason_of(detail.report.as_ref()?));
+        let of_run = run_reason.filter(|reason| is_about_job(reason) && records.last() == Some(record));
+        let job_reason = remembered.map(|job| job.reason).or(reported).or(of_run);
+
+        let mut shown = attempt(record, detail, visibility);
+        shown.job_reason = job_reason.map(|reason| reason.name().into_owned());
+        log.push(shown);
+    }
+    log
 }
 
 /// The API form of what came back from an attempt: a response or an error. Both are `None` if nothing was stored.

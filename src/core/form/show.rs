@@ -10,6 +10,7 @@ use crate::form::defaults::has_literal_placeholders;
 use crate::form::handling::{show_completion, show_success_if};
 use crate::form::{interval, retry};
 use crate::task::PeriodRun;
+use crate::task::tracking::Resolution;
 use crate::task::{
     BodyForm, Bounds, CalendarUse, Callback, Definition, Dialect, Exclusion, HIDDEN, HistoryLimit, Method, Misfire,
     OnResult, Outcome, Overlap, Schedule, TaskState, Verdicts, secret,
@@ -19,7 +20,7 @@ use xcron_types::id::{TaskId, TaskKey};
 use xcron_types::json::diff;
 use xcron_types::json::{Duration, RawJson, ScheduleTime, Timestamp};
 use xcron_types::task::ResultNotification;
-use xcron_types::v1::{self as api, FailureResolution, FieldChange, NotifyOn, ResolvedBy, StatusPattern};
+use xcron_types::v1::{self as api, FailureResolution, FieldChange, NotifyOn, ResolvedBy, RunState, StatusPattern};
 
 /// The definition with its secrets, and with each URL as `url` writes it. Most fields that have their defaults are left out. Fails if
 /// the stored body is not JSON, which the API never accepts.
@@ -324,25 +325,32 @@ pub fn tracked_outcome(ended: &Outcome, task: TaskKey, state: &TaskState) -> api
     let is_outside_ledger = state.ledger.is_none() || ended.fire.has_own_body();
     shown.redriving = shown.open && is_outside_ledger && state.failure(ended.run()).is_none();
     shown.in_doubt = ended.is_in_doubt() && resolution.is_none_or(|known| known.by != ResolvedBy::LateSuccess);
-    shown.stopping = ended.attempts > 0
-        && state
-            .tracking
-            .holders()
-            .any(|holder| holder.fire == ended.fire && holder.is_stopping());
-    shown.resolution = resolution
-        .map(|known| FailureResolution::new(known.by, Timestamp::from_millis(known.at_ms), known.note.clone()));
+    shown.stopping = state.is_stopping(ended);
+    shown.state = state.standing(ended).state.unless_implied_by(ended.verdict);
+    shown.resolution = resolution.map(self::resolution);
     if shown.open || resolution.is_some() {
         shown.fire_id = Some(ended.run().id(task).to_string());
     }
     shown
 }
 
-/// The same for one that is known to be open.
+pub fn resolution(stored: &Resolution) -> FailureResolution {
+    FailureResolution::new(stored.by, Timestamp::from_millis(stored.at_ms), stored.note.clone())
+}
+
+/// Like [`outcome`], for a failure that is known to be open.
 pub fn open_failure(ended: &Outcome, task: TaskKey, is_redriven: bool) -> api::Outcome {
     let mut shown = outcome(ended, task);
     shown.fire_id = Some(ended.run().id(task).to_string());
     shown.period = ended.fire.trigger.period().map(PeriodRun::label);
     (shown.open, shown.redriving, shown.in_doubt) = (true, is_redriven, ended.is_in_doubt());
+
+    let state = if is_redriven {
+        RunState::Retrying
+    } else {
+        ended.own_state()
+    };
+    shown.state = state.unless_implied_by(ended.verdict);
     shown
 }
 

@@ -47,13 +47,21 @@ impl RunCalls for FakeRuns {
             truncated_ms: NOW_MS - 3_600_500,
         };
         let missing = missing();
-        Box::pin(std::future::ready(Ok(RunList { found, missing })))
+        Box::pin(std::future::ready(Ok(RunList {
+            found,
+            missing,
+            ..RunList::default()
+        })))
     }
 
     fn count_runs<'r>(&'r self, period: &'r Period) -> BoxFuture<'r, CallResult<RunCounts>> {
         let (last_ms, missing) = (NOW_MS - NOW_MS % period.step_ms, missing());
         let buckets = [(last_ms - period.step_ms, [1, 2, 3, 4]), (last_ms, [5, 0, 0, 0])].into();
-        Box::pin(std::future::ready(Ok(RunCounts { buckets, missing })))
+        Box::pin(std::future::ready(Ok(RunCounts {
+            buckets,
+            missing,
+            ..RunCounts::default()
+        })))
     }
 }
 

@@ -75,21 +75,32 @@ async fn history(
     let state = call::show(&api, timeout, id.clone(), Consistency::Linearizable, "id")
         .await?
         .state;
-    let log = |attempts: &[AttemptRecord]| {
-        let shown = |attempt| details::attempt(attempt, found.detail(attempt), visibility);
-        attempts.iter().map(shown).collect()
+    let log = |attempts: &[AttemptRecord], run_reason| {
+        details::attempts(
+            attempts,
+            |attempt| found.detail(attempt),
+            &state,
+            run_reason,
+            visibility,
+        )
     };
-    let open = |fire: &OpenFire| in_progress(fire, &id, &state, log(&fire.attempts));
+    let open = |fire: &OpenFire| in_progress(fire, &id, &state, log(&fire.attempts, None));
     let fire = |fire: &EndedFire| {
         Fire::new(
             show::tracked_outcome(&fire.outcome, id.key(), &state),
-            log(&fire.attempts),
+            log(&fire.attempts, Some(fire.outcome.reason)),
         )
     };
 
     let mut page = FirePage::default();
     page.fires = found.ended.fires.iter().map(fire).collect();
     page.in_progress = found.open.iter().map(open).collect();
+    if let Some(run) = filter.open_failure.as_deref().and_then(FireId::parse) {
+        let mut resolutions = state.tracking.resolutions.iter();
+        page.resolution = resolutions
+            .rfind(|known| known.run.id(id.key()) == run)
+            .map(show::resolution);
+    }
     page.next_page_token = found.ended.next.map(|before| tokens.token(&before.to_string()));
     let link = page.next_page_token.as_ref().map(|token| next_page(&uri, token));
     Ok(Page(Json(page), link))

@@ -13,9 +13,10 @@ use crate::http::{ApiError, Context, Json, Operation, Page, Query, READS, Routes
 use crate::v1::page_tokens::PageTokens;
 use crate::v1::paging::{incomplete, target};
 use xcron_cluster::router::runs::{ListedRun, RunKind, RunList, RunSelection, RunStage};
+use xcron_core::form::show;
 use xcron_core::reason::Reason;
 use xcron_core::secondary_index;
-use xcron_core::task::{FireKey, Outcome, Phase};
+use xcron_core::task::{FireKey, Outcome, Phase, RunStanding};
 use xcron_types::common::{Label, PageQuery};
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::json::{Timestamp, one_of};
@@ -29,8 +30,8 @@ pub(super) fn routes() -> Routes {
 static LIST: Operation = Operation {
     id: "listRuns",
     summary: "List runs",
-    description: "The finished runs of the last 7 days, newest first: those of recurring tasks, long jobs, and every run that was not \
-                  delivered, except for one-shots that were cancelled before any attempt. With `status`, the runs in progress. A \
+    description: "The finished runs of the last 7 days, newest first: those of recurring tasks, long jobs, manual retries, and every run \
+                  that was not delivered, except for one-shots that were cancelled before any attempt. With `status`, the runs in progress. A \
                   page may be short or empty before the last one.",
     problems: &[READS],
     ..Operation::get("/v1/runs")
@@ -58,7 +59,11 @@ async fn list(
 
     let list = within(timeout, api.runs.list_runs(&selection, from, paging.size())).await;
     let list = list.ok_or_else(|| timed_out(timeout, "could not read the runs", "retry"))?;
-    let RunList { found, missing } = list.map_err(|failed| read_error(failed, "task"))?;
+    let RunList {
+        found,
+        mut standings,
+        missing,
+    } = list.map_err(|failed| read_error(failed, "task"))?;
 
     // Runs that ended before `truncated_ms` have been pruned. Tell the client only if it has asked for such runs.
     let is_range_truncated = found.truncated_ms > selection.since_ms;
@@ -68,7 +73,8 @@ async fn list(
         runs: found
             .runs
             .into_iter()
-            .map(|run| to_response(run, visibility, now_ms))
+            .enumerate()
+            .map(|(index, run)| to_response(run, standings.remove(&index), visibility, now_ms))
             .collect(),
         next_page_token: found.next.map(|next| tokens.token(&URL_SAFE_NO_PAD.encode(next))),
         truncated_before: is_range_truncated.then(|| Timestamp::from_millis(found.truncated_ms)),
@@ -182,8 +188,18 @@ impl RunFacts {
 }
 
 /// Converts a finished or unfinished run for the response.
-fn to_response(ListedRun { summary, stage, .. }: ListedRun, visibility: UrlVisibility, now_ms: u64) -> Run {
+fn to_response(
+    ListedRun { summary, stage, .. }: ListedRun,
+    standing: Option<RunStanding>,
+    visibility: UrlVisibility,
+    now_ms: u64,
+) -> Run {
     let run = RunFacts::of(stage);
+
+    let state = run.outcome.and_then(|outcome| {
+        let state = standing.as_ref().map_or(outcome.own_state(), |known| known.state);
+        state.unless_implied_by(outcome.verdict)
+    });
 
     let ended_ms = run.outcome.map(|outcome| outcome.at_ms);
     let until_ms = ended_ms.unwrap_or(now_ms);
@@ -198,6 +214,12 @@ fn to_response(ListedRun { summary, stage, .. }: ListedRun, visibility: UrlVisib
         namespace: summary.task.namespace().to_owned(),
         status: run.status,
         verdict: run.outcome.map(|outcome| outcome.verdict),
+        state,
+        superseded: standing.as_ref().is_some_and(|known| known.is_superseded),
+        resolution: standing
+            .and_then(|known| known.resolution)
+            .as_ref()
+            .map(show::resolution),
         reason: run.reason.map(|reason| reason.name().into_owned()),
         cause: run.reason.and_then(|reason| reason.cause().map(str::to_owned)),
         fire_id: run.public_id(&summary.task),

@@ -1,5 +1,7 @@
 //! `GET /v1/stats`: how many runs of a namespace were delivered, failed, were skipped or were cancelled, over time.
 
+use std::collections::BTreeMap;
+
 use axum::extract::State;
 
 use crate::Shared;
@@ -7,12 +9,13 @@ use crate::http::call::{timed_out, within};
 use crate::http::error::read_error;
 use crate::http::{ApiError, Context, Json, Operation, Query, READS, Routes};
 use crate::v1::paging::incomplete;
-use xcron_cluster::router::runs::{Buckets, Period, RunCounts};
+use xcron_cluster::router::runs::{Buckets, Period, RunCounts, StateChange};
 use xcron_core::features::runs::{ByVerdict, HOUR_MS, MINUTE_MS};
 use xcron_types::id::Namespace;
 use xcron_types::json::{Duration, Timestamp};
 use xcron_types::limits::RUNS_KEPT_MS;
-use xcron_types::runs::{Stats, StatsBucket, StatsQuery, VerdictCounts};
+use xcron_types::runs::{StateCounts, Stats, StatsBucket, StatsQuery, VerdictCounts};
+use xcron_types::v1::{RunState, Verdict};
 
 const DEFAULT_RANGE_MS: u64 = 24 * HOUR_MS;
 /// The longest time range for which `step` defaults to a minute: three hours, plus the minute that rounding can add.
@@ -26,7 +29,7 @@ pub(super) fn routes() -> Routes {
 static STATS: Operation = Operation {
     id: "getStats",
     summary: "Count runs over time",
-    description: "The runs that have ended in the last 7 days, by verdict. It includes those that the list of runs omits.",
+    description: "The runs that have ended in the last 7 days, by verdict and by state. It includes those that the list of runs omits.",
     problems: &[READS],
     ..Operation::get("/v1/stats")
 };
@@ -41,14 +44,21 @@ async fn stats(
     let range = resolve_range(&namespace, &query, api.clock.wall_ms())?;
     let counted = within(timeout, api.runs.count_runs(&range)).await;
     let counted = counted.ok_or_else(|| timed_out(timeout, "could not count the runs", "retry"))?;
-    let RunCounts { buckets, missing } = counted.map_err(|failed| read_error(failed, "namespace"))?;
+    let RunCounts {
+        buckets,
+        changes,
+        missing,
+    } = counted.map_err(|failed| read_error(failed, "namespace"))?;
 
+    let total = sum_by_verdict(&buckets);
     Ok(Json(Stats {
         since: Timestamp::from_millis(range.since_ms),
         until: Timestamp::from_millis(range.until_ms),
         step: Duration::from_millis(range.step_ms),
-        total: verdict_counts(sum_by_verdict(&buckets)),
-        buckets: bucket_for_each_step(&range, &buckets),
+        total: verdict_counts(total),
+        states: state_counts(total, &changes.changes),
+        approximate: changes.is_partial,
+        buckets: bucket_for_each_step(&range, &buckets, changes.changes),
         incomplete: incomplete(&missing),
     }))
 }
@@ -66,7 +76,12 @@ fn sum_by_verdict(buckets: &Buckets) -> ByVerdict {
 
 /// Returns one bucket for each step of `range`. A step that is missing from `counted` gets counts of zero.
 #[inline]
-fn bucket_for_each_step(range: &Period, counted: &Buckets) -> Vec<StatsBucket> {
+fn bucket_for_each_step(range: &Period, counted: &Buckets, changes: Vec<StateChange>) -> Vec<StatsBucket> {
+    let mut changes_by_step = BTreeMap::<u64, Vec<StateChange>>::new();
+    for change in changes {
+        changes_by_step.entry(change.bucket_start_ms).or_default().push(change);
+    }
+
     let mut buckets = Vec::new();
     if range.since_ms >= range.until_ms {
         return buckets;
@@ -81,6 +96,7 @@ fn bucket_for_each_step(range: &Period, counted: &Buckets) -> Vec<StatsBucket> {
             // Steps start at multiples of their length, so the first one may start before the range does.
             at: Timestamp::from_millis(range.since_ms.max(start_ms)),
             counts: verdict_counts(counts),
+            states: state_counts(counts, &changes_by_step.remove(&start_ms).unwrap_or_default()),
         });
     }
     buckets
@@ -131,6 +147,36 @@ fn validate_step(step_ms: u64) -> Result<u64, ApiError> {
     Err(ApiError::malformed(
         "invalid `step`: must be whole minutes, from 1m to 7d",
     ))
+}
+
+/// Counts runs by their state instead of outcomes by their verdict. `None` if that makes no difference.
+fn state_counts(mut by_verdict: ByVerdict, changes: &[StateChange]) -> Option<StateCounts> {
+    if changes.is_empty() {
+        return None;
+    }
+
+    let mut states = StateCounts::new();
+    let mut add = |state: RunState, runs: u64| {
+        if runs > 0 {
+            let count = states.entry(state.name().to_owned()).or_default();
+            *count = count.saturating_add(runs);
+        }
+    };
+
+    for change in changes {
+        let unchanged = &mut by_verdict[change.verdict as usize];
+        *unchanged = unchanged.saturating_sub(change.runs);
+        match change.state {
+            // The stored counts cannot tell a successful retry from any other success.
+            Some(RunState::Repaired) => add(RunState::Succeeded, change.runs),
+            Some(state) => add(state, change.runs),
+            None => {}
+        }
+    }
+    for ((_, verdict), runs) in Verdict::ALL.into_iter().zip(by_verdict) {
+        add(verdict.into(), runs);
+    }
+    Some(states)
 }
 
 fn verdict_counts([delivered, failed, skipped, cancelled]: ByVerdict) -> VerdictCounts {

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use crate::common::{MissingGroup, Page};
 use crate::json::{Timestamp, is_default};
 use crate::v1::definition::{DefinitionSchema, TaskSpec};
-use crate::v1::outcome::{Outcome, Trigger};
+use crate::v1::outcome::{Outcome, RunState, Trigger};
 use crate::v1::status::{Health, TaskStatus};
 
 /// A task with its definition, its state and its latest outcomes.
@@ -93,6 +93,21 @@ impl TaskInfo {
     /// When the next run starts: its due time, plus any jitter. Task lists with `order=due` are sorted by this time.
     pub fn next_start(&self) -> Option<Timestamp> {
         self.next_start_at.or(self.next_due_at)
+    }
+
+    /// The state of the task's latest run, if it says more than `health`, which follows only from verdicts. For
+    /// example, a task whose failure a person has resolved still has the health `failed`.
+    pub fn state_beyond_health(&self) -> Option<RunState> {
+        let mut runs = self.outcomes.iter().filter(|run| run.trigger != Trigger::Result);
+        let state = runs.next_back()?.state?;
+
+        let has_ended_badly = matches!(self.health, Health::Failing | Health::Failed | Health::Skipped);
+        let says_more = match state {
+            RunState::Stopping => self.health != Health::Running,
+            RunState::InDoubt => has_ended_badly,
+            _ => state.is_settled() && has_ended_badly && self.unfinished == UnfinishedWork::default(),
+        };
+        says_more.then_some(state)
     }
 }
 

@@ -22,6 +22,9 @@ pub struct Outcome {
     pub dues: u64,
     /// The final result.
     pub verdict: Verdict,
+    /// What has become of the run, if its verdict does not say that. All outcomes of a run have the same state.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<RunState>,
     /// The reason for the verdict, such as `http_200`, `timeout` or `misfire`.
     pub reason: String,
     /// The details of a TLS, proxy or OAuth failure, such as `certificate_expired`.
@@ -71,6 +74,7 @@ impl Outcome {
             verdict,
             reason,
             at,
+            state: None,
             fire_id: None,
             trigger: Trigger::Schedule,
             dues: 1,
@@ -88,6 +92,67 @@ impl Outcome {
             body: None,
             note: None,
         }
+    }
+
+    /// What has become of the run.
+    pub fn run_state(&self) -> RunState {
+        self.state.unwrap_or(self.verdict.into())
+    }
+}
+
+// Variants are sent between nodes by position, so add new ones only at the end.
+named_enum! {
+    /// What has become of a run. `repaired`: it failed, and a retry or another run did its work. `resolved`: a person closed it.
+    /// `closed`: it is one of these two, and its task no longer remembers which. `stopping`: its job has not confirmed that it
+    /// stopped. `in_doubt`: it may have done some or all of its work.
+    #[non_exhaustive]
+    pub enum RunState {
+        /// The run's long job is running.
+        Running = "running",
+        /// The run waits for another attempt.
+        Retrying = "retrying",
+        /// The run has ended, but its job has not confirmed that it stopped.
+        Stopping = "stopping",
+        /// The run has done its work.
+        Succeeded = "succeeded",
+        /// The run had failed, and a retry or another run has done its work.
+        Repaired = "repaired",
+        /// The run has failed.
+        Failed = "failed",
+        /// The run may have done some or all of its work.
+        InDoubt = "in_doubt",
+        /// A person has closed the run's failure.
+        Resolved = "resolved",
+        /// The run was repaired or resolved, and its task no longer remembers which.
+        Closed = "closed",
+        /// The run had no attempt, or its result is unknown.
+        Skipped = "skipped",
+        /// The run was cancelled.
+        Cancelled = "cancelled",
+        _ => Unknown,
+    }
+}
+
+impl From<Verdict> for RunState {
+    fn from(verdict: Verdict) -> Self {
+        match verdict {
+            Verdict::Delivered => Self::Succeeded,
+            Verdict::Failed => Self::Failed,
+            Verdict::Skipped => Self::Skipped,
+            Verdict::Cancelled => Self::Cancelled,
+        }
+    }
+}
+
+impl RunState {
+    /// Whether the run's work is done, or a person has decided that it need not be.
+    pub fn is_settled(self) -> bool {
+        matches!(self, Self::Succeeded | Self::Repaired | Self::Resolved | Self::Closed)
+    }
+
+    /// The value of the field `state` beside `verdict`, which is absent if it would say the same.
+    pub fn unless_implied_by(self, verdict: Verdict) -> Option<Self> {
+        (self != verdict.into()).then_some(self)
     }
 }
 

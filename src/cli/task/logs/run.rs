@@ -1,7 +1,7 @@
 //! Finds a run in a task's history, and reads its output.
 
 use crate::exit::{CliError, Exit};
-use crate::output::words::for_people;
+use crate::output::words::run_state;
 use crate::task::history::open_failure;
 use crate::task::wait::{explanation, output};
 use xcron_client::{Client, Request};
@@ -170,7 +170,7 @@ impl Run {
     /// Names the run and its state, on one line.
     pub(super) fn summary(&self) -> String {
         let state = match &self.outcome {
-            Some(outcome) => format!("{} ({})", for_people(outcome.verdict.name()), outcome.reason),
+            Some(outcome) => format!("{} ({})", run_state(outcome.verdict, outcome.state), outcome.reason),
             None => self.status.to_string(),
         };
 

@@ -16,7 +16,7 @@ use xcron_types::limits::LIST_TASKS_MAX;
 
 /// Maximum number of rows that are read before yielding, because this code shares its threads with Raft heartbeats.
 const ROWS_PER_SCAN_MAX: usize = 1_024;
-const STATES_PER_YIELD: usize = 128;
+pub(super) const STATES_PER_YIELD: usize = 128;
 /// Length of the key of a task's state row. The cursor of a run in progress begins with that key.
 const STATE_KEY_BYTES: usize = 18;
 
@@ -119,7 +119,7 @@ async fn add_from_list(
     // skip this list's unread runs.
     page.end_no_later_than(scanned.next);
 
-    for (row_key, RunRow { outcome, summary }) in scanned.rows {
+    for (row_key, RunRow { outcome, summary, .. }) in scanned.rows {
         if selection.includes(&summary.task, &summary.labels, summary.target) {
             page.runs.push(ListedRun {
                 position: list.position_of(&row_key),

@@ -8,15 +8,22 @@ use crate::router::CallResult;
 use crate::router::call::{GROUPS_AT_ONCE, Router};
 use crate::router::rpc::{Route, requests};
 use crate::router::runs::{
-    Buckets, FoundRuns, Period, RunCalls, RunCounts, RunList, RunSelection, RunsOf, add_counts, read,
+    Buckets, FoundRuns, Period, RunCalls, RunCounts, RunList, RunSelection, RunStage, RunsOf, StateChanges, add_counts,
+    read, states,
 };
 use crate::router::timeline::PLACES_SPARE;
+use xcron_core::auxiliary::AuxKey;
+use xcron_core::features::runs::RunRow;
+use xcron_core::release::RELEASE;
+use xcron_core::task::RunStanding;
 use xcron_types::id::GroupId;
 use xcron_types::limits::{RUN_LIST_ROUNDS_MAX, RUN_LIST_ROWS_MAX};
 
 /// Time budget for one page of runs. After it, no further round of requests starts, and the page has the runs found so
 /// far.
 const PAGE_TIME: Duration = Duration::from_millis(300);
+/// How many rows of each verdict, in all groups together, a count compares with their tasks.
+const STATE_ROWS_MAX: usize = 16_384;
 
 requests! { |replicas, group|
     ListRuns(id: GroupId, asked: RunsOf) -> FoundRuns {
@@ -28,6 +35,16 @@ requests! { |replicas, group|
         wire: ([27, 1], [17, 1]),
         to: (Route::Newest, id),
         serve: read::counts(group.store(), period).await?,
+    }
+    ReadStandings(id: GroupId, rows: Vec<(usize, AuxKey)>) -> Vec<(usize, RunStanding)> {
+        wire: ([27, 2], [17, 2]),
+        to: (Route::Newest, id),
+        serve: states::standings(group.store(), rows).await?,
+    }
+    CountStateChanges(id: GroupId, period: Period, rows_max: usize) -> StateChanges {
+        wire: ([27, 3], [17, 3]),
+        to: (Route::Newest, id),
+        serve: states::changes(group.store(), period, *rows_max).await?,
     }
 }
 
@@ -83,7 +100,35 @@ impl Router {
 
         // Some cursors remain if the rounds or the time have run out.
         end_page_before_unread_runs(&mut list.found, cursors, page_size);
+        if self.all_nodes_know_states() {
+            self.add_standings(&mut list).await;
+        }
         Ok(list)
+    }
+
+    fn all_nodes_know_states(&self) -> bool {
+        self.0.hints.release() >= RELEASE
+    }
+
+    /// Asks the groups what has become of the listed runs that were not delivered.
+    async fn add_standings(&self, list: &mut RunList) {
+        let mut rows_by_group = BTreeMap::<GroupId, Vec<_>>::new();
+        for (index, run) in list.found.runs.iter().enumerate() {
+            if let RunStage::Finished(outcome) = &run.stage
+                && outcome.is_undone()
+            {
+                let task = &run.summary.task;
+                let rows = rows_by_group.entry(self.group_of(task)).or_default();
+                rows.push((index, RunRow::key_of(task, outcome)));
+            }
+        }
+
+        let requests = rows_by_group
+            .into_iter()
+            .map(|(group, rows)| ReadStandings(group, rows));
+        let gather = |_, found: Vec<(usize, RunStanding)>| list.standings.extend(found);
+        let missing = self.scatter(requests, GROUPS_AT_ONCE, gather).await;
+        list.missing.extend(missing);
     }
 
     /// Returns a cursor at `from` for each group that can have selected runs: the selected task's group, or all groups.
@@ -134,7 +179,37 @@ impl Router {
             }
         };
         let missing = self.scatter(requests, GROUPS_AT_ONCE, gather).await;
-        Ok(RunCounts { buckets, missing })
+
+        let mut counts = RunCounts {
+            buckets,
+            missing,
+            ..RunCounts::default()
+        };
+        let has_undone_runs = counts
+            .buckets
+            .values()
+            .any(|[_delivered, others @ ..]| *others != [0; 3]);
+        if has_undone_runs && self.all_nodes_know_states() {
+            self.add_state_changes(period, &mut counts).await;
+        }
+        Ok(counts)
+    }
+
+    /// Asks the groups that have contributed to `counts` which of their outcomes no longer describe their runs.
+    async fn add_state_changes(&self, period: &Period, counts: &mut RunCounts) {
+        let mut groups: Vec<GroupId> = self.task_group_ids().collect();
+        let rows_max = STATE_ROWS_MAX / groups.len().max(1);
+        groups.retain(|group| counts.missing.iter().all(|missing| missing.group != *group));
+
+        let requests = groups
+            .into_iter()
+            .map(|group| CountStateChanges(group, period.clone(), rows_max));
+        let gather = |_, found: StateChanges| {
+            counts.changes.changes.extend(found.changes);
+            counts.changes.is_partial |= found.is_partial;
+        };
+        let missing = self.scatter(requests, GROUPS_AT_ONCE, gather).await;
+        counts.missing.extend(missing);
     }
 }
 

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use crate::apply::{Batch, View};
 use crate::auxiliary::{AuxKey, AuxRow};
 use crate::features::runs::{HOUR_MS, HourCounts, ListUsage, RunRow, RunSummary, RunUsage, excerpt, namespace_prefix};
+use crate::history::ApplyRule;
 use crate::op::Reply;
 use crate::op::runs::{RemoveCounts, RemoveRuns, RunsOp};
 use crate::reason::Reason;
@@ -57,12 +58,13 @@ impl<V: View> Batch<'_, V> {
         if outcome.fire.trigger == Trigger::Result {
             return Ok(());
         }
+        let is_repair = self.record_repairs(key, outcome)?;
         let Some(state) = self.loaded_tasks.get(&key).and_then(|loaded| loaded.state.as_ref()) else {
             return Ok(());
         };
 
         let namespace = state.extract.id.as_ref().map_or(DEFAULT, TaskId::namespace);
-        let is_listed = belongs_in_run_list(state, outcome);
+        let is_listed = is_repair || belongs_in_run_list(state, outcome);
         let hour = outcome.at_ms / HOUR_MS;
 
         // The batch keeps the counts in memory, so that many outcomes cause only one write.
@@ -78,6 +80,46 @@ impl<V: View> Batch<'_, V> {
         }
 
         if is_listed { self.add_run(key, outcome) } else { Ok(()) }
+    }
+
+    /// After a success, copies the task's resolutions to the rows of its latest failures, because a task that has
+    /// succeeded may expire before those rows do. Returns whether `outcome` is a successful manual retry, whose row
+    /// takes the place of the failure's.
+    fn record_repairs(&mut self, key: TaskKey, outcome: &Outcome) -> Result<bool, V::Error> {
+        if outcome.verdict != Verdict::Delivered {
+            return Ok(false);
+        }
+        let Some(state) = self.state_mut(key) else {
+            return Ok(false);
+        };
+
+        let mut repairs = Vec::new();
+        for failure in state.outcomes.iter().filter(|earlier| earlier.is_undone()) {
+            if let Some(resolution) = state.tracking.resolution(failure.run())
+                && resolution.at_ms == outcome.at_ms
+                && let Some(task) = &state.extract.id
+            {
+                repairs.push((RunRow::key_of(task, failure), resolution.clone()));
+            }
+        }
+        let is_retry = outcome.is_of_manual_retry();
+        if (repairs.is_empty() && !is_retry) || !self.follows(ApplyRule::KeepWork)? {
+            return Ok(false);
+        }
+
+        for (row_key, resolution) in repairs {
+            let Some(mut row) = self.row::<RunRow>(&row_key)? else {
+                continue;
+            };
+            let bytes_before = row.bytes(&row_key);
+            row.resolution = Some(resolution);
+            self.edit_usage(row.summary.task.namespace(), |usage| {
+                let list = &mut usage.lists[row.outcome.verdict as usize];
+                list.bytes = (list.bytes + row.bytes(&row_key)).saturating_sub(bytes_before);
+            })?;
+            self.put_row(row_key, &row)?;
+        }
+        Ok(is_retry)
     }
 
     fn counts_key(&self, namespace: &str, hour: u64) -> AuxKey {
@@ -114,9 +156,10 @@ impl<V: View> Batch<'_, V> {
         let row = RunRow {
             outcome: *outcome,
             summary,
+            resolution: None,
         };
 
-        let row_key = row.own_key();
+        let row_key = RunRow::key_of(&row.summary.task, outcome);
         let is_listed_already = self.row::<RunRow>(&row_key)?.is_some();
         if is_listed_already {
             return Ok(());

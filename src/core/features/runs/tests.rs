@@ -54,7 +54,7 @@ fn runs_of(task: &Task, results: &[AttemptResult]) -> Vec<Op<'static>> {
 
 /// Task, verdict and end of each row, in stored order.
 fn listed(group: &MemoryGroup) -> Vec<String> {
-    let line = |(_, RunRow { outcome, summary })| format!("{} {} {}", summary.task, outcome.verdict, outcome.at_ms);
+    let line = |(_, RunRow { outcome, summary, .. })| format!("{} {} {}", summary.task, outcome.verdict, outcome.at_ms);
     group.rows().into_iter().map(line).collect()
 }
 
@@ -203,7 +203,7 @@ fn a_row_describes_its_run_after_the_task_has_gone() {
             at_ms: 8_000,
         },
     ]);
-    let (_, RunRow { outcome, summary }) = group.rows().remove(0);
+    let (_, RunRow { outcome, summary, .. }) = group.rows().remove(0);
     assert_eq!(
         (summary.started_ms, outcome.at_ms, outcome.attempts),
         (Some(995), 7_000, 2)

@@ -1,0 +1,170 @@
+//! What has become of a run that has an outcome. Every response takes a run's state from here.
+//!
+//! An outcome never changes its verdict, but its run goes on. The first row that applies gives the state:
+//!
+//! | The run | State |
+//! |---|---|
+//! | was delivered | `succeeded`, or `repaired` if by a manual retry |
+//! | was closed by a person | `resolved` |
+//! | reported success too late | `succeeded` |
+//! | had its work done by a retry or another run | `repaired` |
+//! | is being retried | `running` or `retrying` |
+//! | has a job that was told to stop | `stopping` |
+//! | is no longer open, and its resolution was evicted | `closed` |
+//! | may have done its work | `in_doubt` |
+//! | otherwise | the verdict of its latest outcome |
+//!
+//! For example, a run fails, a retry fails too, and a second retry succeeds. All three outcomes are then `repaired`,
+//! and the first two are *superseded*, so that a count includes the run once.
+
+use serde::{Deserialize, Serialize};
+
+use crate::features::periods::ledger::Mark;
+use crate::task::tracking::Resolution;
+use crate::task::{Outcome, TaskState, Verdict};
+use xcron_types::limits::FAILED_KEPT;
+use xcron_types::v1::{ResolvedBy, RunState, Trigger};
+
+/// A run's state, as seen from one of its outcomes. Sent between nodes, so the format is frozen.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RunStanding {
+    pub state: RunState,
+    /// Whether another outcome stands for the run.
+    pub is_superseded: bool,
+    pub resolution: Option<Resolution>,
+}
+
+impl RunStanding {
+    /// The standing of a run whose failure is closed.
+    pub fn of_resolution(resolution: Resolution) -> Self {
+        let state = match resolution.by {
+            ResolvedBy::Person => RunState::Resolved,
+            ResolvedBy::LateSuccess => RunState::Succeeded,
+            _ => RunState::Repaired,
+        };
+        Self {
+            state,
+            is_superseded: resolution.by == ResolvedBy::Redrive,
+            resolution: Some(resolution),
+        }
+    }
+}
+
+impl From<RunState> for RunStanding {
+    fn from(state: RunState) -> Self {
+        Self {
+            state,
+            is_superseded: false,
+            resolution: None,
+        }
+    }
+}
+
+impl Outcome {
+    /// The run's state if nothing has happened since this outcome.
+    pub fn own_state(&self) -> RunState {
+        match self.verdict {
+            Verdict::Delivered if self.is_of_manual_retry() => RunState::Repaired,
+            verdict if verdict != Verdict::Delivered && self.is_in_doubt() => RunState::InDoubt,
+            verdict => verdict.into(),
+        }
+    }
+
+    pub fn is_of_manual_retry(&self) -> bool {
+        Trigger::from(self.fire.trigger) == Trigger::Redrive
+    }
+
+    /// Whether this is a manual retry that ended before its first attempt, and so left its run as it was.
+    fn is_unsent_retry(&self) -> bool {
+        self.is_of_manual_retry() && self.attempts == 0
+    }
+}
+
+impl TaskState {
+    /// What has become of the run that had the outcome `ended`.
+    pub fn standing(&self, ended: &Outcome) -> RunStanding {
+        if !ended.is_undone() {
+            return ended.own_state().into();
+        }
+
+        let latest = self.latest_outcome(ended);
+        let mut standing = match self.tracking.resolution(ended.run()) {
+            Some(resolution) => RunStanding::of_resolution(resolution.clone()),
+            None => self
+                .standing_of_closed_period(ended)
+                .unwrap_or_else(|| self.state_without_resolution(&latest).into()),
+        };
+        standing.is_superseded |= latest.fire != ended.fire || ended.is_unsent_retry();
+        standing
+    }
+
+    /// The newest outcome that the task remembers of the run that had the outcome `ended`. If that is `ended`, the
+    /// task's copy is returned, because a late report may have marked it as in doubt.
+    fn latest_outcome(&self, ended: &Outcome) -> Outcome {
+        let order = |outcome: &Outcome| (!outcome.is_unsent_retry(), outcome.at_ms, outcome.fire.number);
+
+        let remembered = self.listed_failures().chain(&self.outcomes);
+        let of_run = remembered.filter(|outcome| outcome.run() == ended.run() && !outcome.is_count());
+        // Of equal elements, `max_by_key` returns the last.
+        let latest = std::iter::once(ended)
+            .chain(of_run)
+            .max_by_key(|outcome| order(outcome));
+        *latest.unwrap_or(ended)
+    }
+
+    /// A ledger knows how each of its periods was closed, also without a resolution.
+    fn standing_of_closed_period(&self, ended: &Outcome) -> Option<RunStanding> {
+        let period = ended.fire.trigger.period()?;
+        let ledger = self.any_ledger()?;
+        if period.unit != ledger.unit || period.index < ledger.first || !ledger.is_closed(period.index) {
+            return None;
+        }
+
+        if ledger.mark(period.index) == Mark::Resolved {
+            return Some(RunState::Resolved.into());
+        }
+        Some(RunStanding {
+            is_superseded: true,
+            ..RunState::Repaired.into()
+        })
+    }
+
+    fn state_without_resolution(&self, latest: &Outcome) -> RunState {
+        let run = latest.run();
+        if let Some(retry) = self.live.iter().find(|live| self.run(live.fire) == run) {
+            return if retry.is_running() {
+                RunState::Running
+            } else {
+                RunState::Retrying
+            };
+        }
+
+        if self.is_stopping(latest) {
+            RunState::Stopping
+        } else if self.has_forgotten_resolution(latest) {
+            RunState::Closed
+        } else {
+            latest.own_state()
+        }
+    }
+
+    /// Whether the run's job must stop, but has not confirmed that it stopped.
+    pub(crate) fn is_stopping(&self, ended: &Outcome) -> bool {
+        let mut workers = self.tracking.holders();
+        ended.attempts > 0 && workers.any(|worker| worker.fire == ended.fire && worker.is_stopping())
+    }
+
+    /// Whether newer resolutions have evicted that of `failure`.
+    fn has_forgotten_resolution(&self, failure: &Outcome) -> bool {
+        let resolutions = &self.tracking.resolutions;
+        let may_be_evicted = resolutions.len() >= FAILED_KEPT && failure.at_ms <= resolutions[0].at_ms;
+        // Such failures are open, but the task's state does not name them.
+        let has_unnamed_failures = self.failure_ranges.paged_runs() > 0 || self.failed.iter().any(Outcome::is_count);
+
+        may_be_evicted
+            && failure.verdict == Verdict::Failed
+            && Trigger::from(failure.fire.trigger) != Trigger::Result
+            && !has_unnamed_failures
+            && !self.is_open_failure(failure)
+    }
+}
