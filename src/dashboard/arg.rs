@@ -5,8 +5,7 @@ use jiff::civil::{Date, Weekday};
 
 use xcron_types::alerts::ChannelKind;
 use xcron_types::json::Timestamp;
-use xcron_types::runs::RunStatus;
-use xcron_types::v1::{Trigger, Verdict};
+use xcron_types::v1::{RunState, Trigger};
 
 pub(crate) trait Arg<T> {
     fn value(&self) -> T;
@@ -35,8 +34,7 @@ plain!(
     Timestamp,
     Date,
     Weekday,
-    Verdict,
     Trigger,
-    RunStatus,
+    RunState,
     ChannelKind
 );

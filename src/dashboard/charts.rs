@@ -4,9 +4,10 @@ use askama::Template;
 
 use crate::arg::Arg;
 use crate::format::{elapsed, grouped, share};
+use crate::status::in_words;
 use crate::visit::Visit;
 use xcron_types::json::Timestamp;
-use xcron_types::runs::{Stats, StatsBucket};
+use xcron_types::runs::Stats;
 
 /// The y coordinate of the plot's top edge, in pixels.
 const TOP: u64 = 20;
@@ -82,32 +83,23 @@ impl Chart {
         }
     }
 
-    /// Charts the finished runs by result, with one bar for each time bucket. Each bar links to the list of its runs.
+    /// Charts the finished runs by state, with one bar for each time bucket. Each bar links to the list of its runs.
     pub(crate) fn of_stats(visit: &Visit, stats: &Stats) -> Self {
         let bucket_ms = stats.step.as_millis();
 
         let mut bars = Vec::with_capacity(stats.buckets.len());
-        for StatsBucket { at, counts } in &stats.buckets {
+        for bucket in &stats.buckets {
             // Buckets end at multiples of their length. `at + bucket_ms` would be wrong for the first bucket, which
             // may start late.
+            let at = bucket.at;
             let bucket_number = at.as_millis() / bucket_ms;
             let until = Timestamp::from_millis((bucket_number + 1) * bucket_ms);
-            let title = visit
-                .t("{}: {} succeeded, {} failed, {} skipped")
-                .with(visit.times.absolute(at))
-                .with(grouped(counts.delivered))
-                .with(grouped(counts.failed))
-                .with(grouped(counts.skipped));
+            let totals = visit.totals(|state| bucket.count(state));
 
             bars.push(Bar {
-                at: *at,
-                // The colour class and the value of each segment, from the bottom up.
-                parts: vec![
-                    ("good", counts.delivered),
-                    ("off", counts.skipped),
-                    ("bad", counts.failed),
-                ],
-                title: title.into(),
+                at,
+                parts: totals.iter().map(|total| (total.tone, total.count)).collect(),
+                title: format!("{}: {}", visit.times.absolute(at), in_words(&totals)),
                 link: visit.link_to(format!("/runs?since={at}&until={until}")),
             });
         }

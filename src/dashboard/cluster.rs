@@ -7,7 +7,7 @@ use askama::Template;
 
 use crate::error::PageError;
 use crate::findings::{self, ProblemRow, Remedy};
-use crate::format::{grouped, short, tenths};
+use crate::format::{grouped, node_label, short, tenths};
 use crate::status::Badge;
 use crate::visit::{PageResult, Visit};
 use xcron_types::cluster::{ClusterStatus, GroupStatus, NodeDisk, NodeStatus};
@@ -30,13 +30,8 @@ struct ClusterPage<'a> {
 }
 
 impl ClusterPage<'_> {
-    /// The node's name and the start of its id, which tells it from a namesake that it has replaced.
     fn label(&self, id: &str) -> String {
-        let start = short(id);
-        self.cluster
-            .names
-            .get(id)
-            .map_or_else(|| start.to_owned(), |name| format!("{name} ({start})"))
+        node_label(&self.cluster, id)
     }
 
     fn badge(&self, node: &NodeStatus) -> Badge {

@@ -10,7 +10,7 @@ use askama::Template;
 
 use crate::error::PageError;
 use crate::failed;
-use crate::format::{short, title_of};
+use crate::format::{node_label, short, title_of};
 use crate::revisions;
 use crate::task::section_of;
 use crate::visit::{PageResult, Visit};
@@ -108,10 +108,15 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
         .get("what")
         .split_once(' ')
         .ok_or_else(|| visit.unknown_action())?;
-    let question = match confirm_non_task_action(&visit, what, name) {
+    let mut question = match confirm_non_task_action(&visit, what, name) {
         Some(question) => question,
         None => confirm_task_action(&visit, what, name).await?,
     };
+    if what == "drain"
+        && let Ok(cluster) = visit.api.cluster().param("cached", true).await
+    {
+        question.title = visit.t("Drain node {}?").with(node_label(&cluster, name));
+    }
     Ok(visit.show(&question.title, &question))
 }
 
@@ -125,7 +130,13 @@ async fn confirm_task_action<'a>(
     let (id, run_or_period) = subject.split_once(' ').unwrap_or((subject, ""));
     let task_request = visit.api.tasks().get(id);
     let task = visit.in_namespace(task_request).await?;
-    let wording = task_wording(visit, action, &task)?;
+    let mut wording = task_wording(visit, action, &task)?;
+    if action == "resolve"
+        && let Some(due_at) = due_time_of_unfinished_run(visit, id, run_or_period).await?
+    {
+        let due = visit.times.of(&task.definition.schedule).absolute(due_at);
+        wording.title = visit.t("Resolve the run due at {} of {}?").with(due);
+    }
 
     // If the action adds a run, the page also shows the request that it would send, and the state of earlier runs.
     let manual_run = if starts_extra_run(action, &task) {
@@ -159,6 +170,20 @@ async fn confirm_task_action<'a>(
         fields: vec![("do", action), ("fire_id", run_or_period)],
         next_page: page_after_action(visit, action, &task),
     })
+}
+
+/// The due time of the task's open failure or waiting run with the id `run`, if it has one.
+async fn due_time_of_unfinished_run(visit: &Visit, task: &str, run: &str) -> Result<Option<Timestamp>, PageError> {
+    let failures = failed::open_failures_of(visit, task).await?;
+    if let Some(failure) = failures.iter().find(|failure| failure.fire_id.as_deref() == Some(run)) {
+        return Ok(Some(failure.due_at));
+    }
+
+    let waiting = failed::runs_awaiting_retry(visit, task).await?;
+    Ok(waiting
+        .iter()
+        .find(|other| other.fire_id == run)
+        .map(|found| found.due_at))
 }
 
 /// The task's body, with its placeholders replaced if a manual run has values for them.
@@ -329,7 +354,8 @@ fn confirm_non_task_action<'a>(visit: &'a Visit, action: &'a str, name: &'a str)
         is_destructive: action != "pause-flow",
         submit_url: visit.link_to(submit_path),
         fields: hidden_inputs,
-        next_page: None,
+        // A flow is also paused from its target's page.
+        next_page: visit.back().filter(|_| action == "pause-flow").map(str::to_owned),
         run: None,
         body: None,
         rollback: None,

@@ -102,7 +102,11 @@ impl ProblemRow {
 /// Empty exactly if the status has no problem.
 pub(crate) fn of_cluster(v: &Visit, cluster: &ClusterStatus) -> Vec<ProblemRow> {
     let status = cluster;
-    let mut found: Vec<ProblemRow> = status.nodes.iter().filter_map(|node| of_node(v, node)).collect();
+    let mut found: Vec<ProblemRow> = status
+        .nodes
+        .iter()
+        .filter_map(|node| of_node(v, cluster, node))
+        .collect();
     if !found.is_empty() || status.problems.is_empty() {
         return found;
     }
@@ -144,7 +148,7 @@ pub(crate) fn problem_text(v: &Visit, problem: &ClusterProblem) -> String {
     v.times.localize_timestamps(&problem.text(v.locale.0))
 }
 
-fn of_node(v: &Visit, node: &NodeStatus) -> Option<ProblemRow> {
+fn of_node(v: &Visit, cluster: &ClusterStatus, node: &NodeStatus) -> Option<ProblemRow> {
     let (what, advice, remedy) = if node.is_missing() && v.is_behind_dev_proxy {
         (
             v.t("Node {} ({}) is down."),
@@ -175,7 +179,10 @@ fn of_node(v: &Visit, node: &NodeStatus) -> Option<ProblemRow> {
     } else {
         return None;
     };
-    let what = what.with(short(&node.id)).with(&node.api);
+    let what = match cluster.names.get(&node.id) {
+        Some(name) => what.with(name).with(format!("{}, {}", short(&node.id), node.api)),
+        None => what.with(short(&node.id)).with(&node.api),
+    };
 
     let subject = if !node.alive {
         Subject::DeadNode(node.id.clone())

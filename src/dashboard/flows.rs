@@ -8,7 +8,7 @@ use askama::Template;
 use xcron_types::flows::{Flow, PauseFlow};
 
 use crate::error::PageError;
-use crate::fields::with_parameter;
+use crate::fields::{encode, with_parameter};
 use crate::form::{Edits, Form, Kind};
 use crate::format::{filter_of, grouped};
 use crate::status::Badge;
@@ -55,6 +55,13 @@ impl Flows<'_> {
             _ => Badge::new("good", visit.t("Healthy")),
         }
     }
+}
+
+/// The link to the form of limits, filled in with those of `flow`. After saving, the form returns to the current page.
+pub(crate) fn limits_form(visit: &Visit, flow: &Flow) -> String {
+    let back = visit.here_without(&["edit", "back"]);
+    let query = encode(&[("edit", &flow.name), ("back", &back)]);
+    visit.link_to(format!("/flows?{query}")) + "#set"
 }
 
 /// Fetches the flows with their current activity, sorted with paused and failing ones first.
@@ -107,5 +114,6 @@ pub(crate) async fn change(visit: Arc<Visit>) -> PageResult {
         _ => return Err(visit.unknown_action()),
     };
     let notes = visit.in_namespace(request).await?.notes;
-    Ok(saved::respond(&visit, &notes, "/flows?done=edit"))
+    let next_page = with_parameter(visit.back().unwrap_or("/flows"), "done", "edit");
+    Ok(saved::respond(&visit, &notes, &next_page))
 }

@@ -3,6 +3,7 @@
 use std::fmt::Display;
 
 use crate::arg::Arg;
+use xcron_types::cluster::ClusterStatus;
 use xcron_types::json::{Duration, Timestamp};
 use xcron_types::text::{escaped, escaped_except};
 use xcron_types::v1::TaskInfo;
@@ -34,6 +35,14 @@ pub(crate) fn filter_of(name: &str) -> &'static str {
 /// Shortens a node id for display.
 pub(crate) fn short(id: &str) -> &str {
     id.get(..ID_DIGITS).unwrap_or(id)
+}
+
+/// A node's name and the start of its id, which tells it from a namesake that it has replaced.
+pub(crate) fn node_label(cluster: &ClusterStatus, id: &str) -> String {
+    match cluster.names.get(id) {
+        Some(name) => format!("{name} ({})", short(id)),
+        None => short(id).to_owned(),
+    }
 }
 
 /// A task's display name: its `name`, or else its id.

@@ -78,6 +78,8 @@ mod recent_runs;
 mod retry;
 mod revisions;
 mod run;
+mod run_list;
+mod run_times;
 mod runs;
 mod saved;
 mod search;

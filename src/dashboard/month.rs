@@ -9,14 +9,14 @@ use jiff::{Span, ToSpan};
 use crate::arg::Arg;
 use crate::error::PageError;
 use crate::list;
-use crate::status::tone;
+use crate::status::{distinct_runs, tone};
 use crate::times::{Times, zone_of};
 use crate::visit::Visit;
 use xcron_types::calendars::{Calendar, CalendarDefinition};
+use xcron_types::fires::Fire;
 use xcron_types::instant::read_date;
 use xcron_types::json::{Bounded, Interval, ScheduleTime, Timestamp};
-use xcron_types::task::Verdict;
-use xcron_types::v1::{Outcome, PreviewRequest, Schedule, TaskInfo, Trigger};
+use xcron_types::v1::{Outcome, PreviewRequest, RunState, Schedule, TaskInfo};
 
 /// Number of upcoming runs fetched per preview request. For a day with more runs, the count shown is a lower bound.
 const DUE_TIMES_PER_BATCH: u64 = 100;
@@ -56,10 +56,10 @@ pub(crate) struct Day {
     pub(crate) may_have_more_upcoming: bool,
 }
 
-/// A summary of one day's finished runs that have the same result.
+/// A summary of one day's finished runs that have the same state.
 #[derive(Clone)]
 pub(crate) struct PastRuns {
-    pub(crate) verdict: Verdict,
+    pub(crate) state: RunState,
     pub(crate) count: u64,
     /// The due time of the latest of these runs.
     pub(crate) due_at: Timestamp,
@@ -67,16 +67,16 @@ pub(crate) struct PastRuns {
 }
 
 impl Day {
-    /// Adds an outcome to this day's count of runs with the same verdict. Each count links to the run that was added
+    /// Adds an outcome to this day's count of runs with the same state. Each count links to the run that was added
     /// first.
     fn add_outcome(&mut self, visit: &Visit, task_id: &str, outcome: &Outcome) {
         // One outcome can cover several consecutive due times that were all skipped.
         let run_count = outcome.dues;
 
-        match self.past.iter_mut().find(|runs| runs.verdict == outcome.verdict) {
+        match self.past.iter_mut().find(|runs| runs.state == outcome.run_state()) {
             Some(runs) => runs.count += run_count,
             None => self.past.push(PastRuns {
-                verdict: outcome.verdict,
+                state: outcome.run_state(),
                 count: run_count,
                 due_at: outcome.due_at,
                 link: visit.run_page(task_id, outcome.fire_id.as_deref(), outcome.due_at),
@@ -169,22 +169,8 @@ impl Month {
         let wanted_entries = 1;
         let history = list::read_from_start(request, wanted_entries).await?;
 
-        let mut seen_run_ids = Vec::new();
         let mut oldest_date = None;
-        for outcome in history.entries.iter().map(|fire| &fire.outcome) {
-            // The history also lists calls to the task's `on_result` callback, which are not runs.
-            if outcome.trigger == Trigger::Result {
-                continue;
-            }
-
-            // A run that was retried by hand has several outcomes. Count only the newest, which is listed first.
-            if let Some(run_id) = &outcome.fire_id {
-                if seen_run_ids.contains(&run_id) {
-                    continue;
-                }
-                seen_run_ids.push(run_id);
-            }
-
+        for Fire { outcome, .. } in distinct_runs(&history.entries, |fire| &fire.outcome) {
             let date = self.times.zoned(outcome.due_at).date();
             self.days.entry(date).or_default().add_outcome(visit, &task.id, outcome);
             // The history lists the newest outcome first, so this ends as the date of the oldest one.
@@ -340,11 +326,11 @@ impl Month {
             return Some(("good", text.into()));
         }
 
-        // `past` groups the day's runs by verdict. The first group has the latest run.
+        // `past` groups the day's runs by state. The first group has the latest run.
         if let Some(runs) = day.past.first() {
-            let verdict_text = visit.verdict(runs.verdict).text;
-            let text = visit.t("It had a run on {}: {}.").with(date_text).with(verdict_text);
-            return Some((tone(runs.verdict), text.into()));
+            let state_text = visit.run_state(runs.state).text;
+            let text = visit.t("It had a run on {}: {}.").with(date_text).with(state_text);
+            return Some((tone(runs.state), text.into()));
         }
 
         let text = if date < self.times.today() {

@@ -44,6 +44,8 @@ struct Overview<'a> {
     stats: Option<Stats>,
     running: Option<List<TaskInfo>>,
     upcoming: Option<Vec<TaskInfo>>,
+    /// Whether the namespace is known to have no task. Retrying and paused tasks are in none of the lists above.
+    has_no_tasks: bool,
 }
 
 /// Reads what it can in time, and remembers whether that was everything.
@@ -90,6 +92,12 @@ impl Reader<'_> {
         let request = self.v.in_namespace(self.v.api.tasks().list().query(&filter));
         let list = self.list(list::tasks(request.page_size(count), None, count)).await?;
         Some(list.entries)
+    }
+
+    async fn finds_no_task(&self) -> bool {
+        let request = self.v.in_namespace(self.v.api.tasks().list()).page_size(1);
+        let tasks = self.list(list::tasks(request, None, 1)).await;
+        tasks.is_some_and(|tasks| tasks.entries.is_empty())
     }
 
     /// The first tasks with this health. An order reads several groups at once, but only so many tasks.
@@ -147,9 +155,7 @@ impl Overview<'_> {
     fn is_new(&self) -> bool {
         let has_no_runs =
             (self.stats.as_ref()).is_some_and(|stats| stats.total == xcron_types::runs::VerdictCounts::default());
-        has_no_runs
-            && self.upcoming.as_ref().is_some_and(Vec::is_empty)
-            && self.running.iter().all(|list| list.entries.is_empty())
+        has_no_runs && self.has_no_tasks
     }
 
     fn tone(&self) -> &'static str {
@@ -196,6 +202,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     let upcoming = schedules
         .zip(timers)
         .map(|(schedules, timers)| upcoming(schedules, timers, running_tasks));
+    let has_no_tasks = upcoming.as_ref().is_some_and(Vec::is_empty) && Box::pin(reader.finds_no_task()).await;
 
     let mut findings: Vec<ProblemRow> = cluster
         .iter()
@@ -229,6 +236,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
             stats,
             running,
             upcoming,
+            has_no_tasks,
         },
     ))
 }

@@ -11,7 +11,7 @@ use crate::status::Badge;
 use crate::times::{Times, zone_of};
 use crate::visit::Visit;
 use xcron_types::periods::{PeriodList, PeriodQuery, PeriodState, PeriodStatus};
-use xcron_types::v1::{PeriodUnit, TaskInfo};
+use xcron_types::v1::{PeriodUnit, RunState, TaskInfo};
 
 /// Maximum number of tasks that are fetched to find those connected through `needs`.
 const TASKS_FETCHED_MAX: usize = 250;
@@ -113,6 +113,12 @@ impl PeriodRow {
         let hours = self.list.periods.iter().zip(&self.hour_dates);
         let on_date = hours.filter(|(_, start_date)| **start_date == date);
         on_date.map(|(hour, _)| hour).rev().collect()
+    }
+
+    /// The newest periods that a person has resolved with a note.
+    pub(crate) fn resolved_with_notes(&self) -> Vec<&PeriodStatus> {
+        let has_note = |period: &&PeriodStatus| period.state == PeriodState::Resolved && !period.note.is_empty();
+        self.list.periods.iter().filter(has_note).take(UNCLOSED_ROWS).collect()
     }
 
     pub(crate) fn is_daily(&self) -> bool {
@@ -268,11 +274,14 @@ impl Visit {
     pub(crate) fn period_state(&self, period: &PeriodStatus) -> Badge {
         match period.state {
             PeriodState::Waiting | PeriodState::Unknown => Badge::new("idle", self.t("Waiting")),
-            PeriodState::Running => Badge::new("busy", self.t("Running")),
-            PeriodState::Failed => Badge::new("bad", self.t("Failed")),
+            // A period's state is `running` also between its attempts.
+            PeriodState::Running if period.retry_at.is_some() => self.run_state(RunState::Retrying),
+            PeriodState::Running => self.run_state(RunState::Running),
+            PeriodState::Failed if period.in_doubt => self.run_state(RunState::InDoubt),
+            PeriodState::Failed => self.run_state(RunState::Failed),
             PeriodState::Missed => Badge::new("warn", self.t("Missed")),
-            PeriodState::Succeeded => Badge::new("good", self.t("Succeeded")),
-            PeriodState::Resolved => Badge::new("off", self.t("Resolved")),
+            PeriodState::Succeeded => self.run_state(RunState::Succeeded),
+            PeriodState::Resolved => self.run_state(RunState::Resolved),
         }
     }
 

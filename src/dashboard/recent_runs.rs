@@ -5,8 +5,9 @@ use std::fmt::Write;
 
 use crate::charts::{Bar, Chart};
 use crate::error::PageError;
-use crate::format::{elapsed, lines};
-use crate::status::{is_run, tone};
+use crate::format::lines;
+use crate::run_times::RunDuration;
+use crate::status::{Total, count_runs, distinct_runs, is_run};
 use crate::times::Times;
 use crate::visit::Visit;
 use xcron_types::fires::{Attempt, Fire, FireInProgress};
@@ -22,7 +23,7 @@ const DAY_MS: u64 = 24 * 3_600_000;
 
 #[derive(Default)]
 pub(crate) struct RecentRuns {
-    /// The finished runs that have made an attempt, oldest first.
+    /// The entries of the history that have made an attempt, oldest first.
     finished: Vec<Fire>,
     /// The end of the jobs' output. Empty if there is none, or if the visitor may not read it.
     pub(crate) output: String,
@@ -34,7 +35,7 @@ impl RecentRuns {
         let history = request.await?;
 
         let mut finished = history.fires;
-        finished.retain(|fire| !fire.log.is_empty() && is_run(&fire.outcome.clone()));
+        finished.retain(|fire| !fire.log.is_empty() && is_run(&fire.outcome));
         finished.reverse();
 
         let mut live = Vec::new();
@@ -49,36 +50,40 @@ impl RecentRuns {
         Ok(Self { finished, output })
     }
 
-    pub(crate) fn len(&self) -> usize {
-        self.finished.len()
+    /// One entry for each run, oldest first.
+    pub(crate) fn runs(&self) -> Vec<&Fire> {
+        let mut runs = distinct_runs(self.finished.iter().rev(), |fire| &fire.outcome);
+        runs.reverse();
+        runs
     }
 
-    pub(crate) fn count(&self, verdict: Verdict) -> usize {
-        self.finished
-            .iter()
-            .filter(|fire| fire.outcome.verdict == verdict)
-            .count()
+    pub(crate) fn totals(&self, visit: &Visit) -> Vec<Total> {
+        let runs = self.runs();
+        visit.totals(|state| count_runs(runs.iter().map(|fire| &fire.outcome), state))
     }
 
     pub(crate) fn median_duration(&self) -> String {
-        let mut durations_ms: Vec<u64> = self.finished.iter().filter_map(took_ms).collect();
-        durations_ms.sort_unstable();
-        elapsed(durations_ms.get(durations_ms.len() / 2).copied().unwrap_or(0))
+        let mut durations: Vec<_> = self.runs().into_iter().filter_map(RunDuration::of_fire).collect();
+        durations.sort_unstable_by_key(|duration| duration.ms);
+        let median = durations.get(durations.len() / 2);
+        median.map(ToString::to_string).unwrap_or_default()
     }
 
     pub(crate) fn chart(&self, visit: &Visit, task: &TaskInfo) -> Chart {
         let times = visit.times.of(&task.definition.schedule);
 
         let mut bars = Vec::new();
-        for fire in &self.finished {
+        for fire in self.runs() {
             let run = &fire.outcome;
-            let duration_ms = took_ms(fire).unwrap_or(0);
-            let verdict = visit.verdict(run.verdict).text;
+            let Some(duration) = RunDuration::of_fire(fire) else {
+                continue;
+            };
+            let state = visit.outcome_state(run);
             bars.push(Bar {
                 at: run.at,
                 // A bar without a height would hide its run.
-                parts: vec![(tone(run.verdict), duration_ms.max(1))],
-                title: format!("{}: {verdict}, {}", times.absolute(run.due_at), elapsed(duration_ms)),
+                parts: vec![(state.tone, duration.ms.max(1))],
+                title: format!("{}: {}, {duration}", times.absolute(run.due_at), state.text),
                 link: visit.run_page(&task.id, run.fire_id.as_deref(), run.due_at),
             });
         }
@@ -103,7 +108,7 @@ fn reported_output(attempt: &Attempt) -> Option<&str> {
 /// Joins the output of finished runs and of runs in progress. A line with the time precedes each attempt's output, and
 /// one with the reason follows that of a failed run.
 ///
-/// Lines are only ever added at the end, which `assets/output.js` relies on to keep a reader's place.
+/// `assets/output.js` finds a reader's place by the lines with the times.
 fn joined_output(
     visit: &Visit,
     times: &Times,
@@ -143,12 +148,4 @@ fn append_output(text: &mut String, times: &Times, attempt: &Attempt, output: Op
         let started = times.absolute(attempt.started_at);
         writeln!(text, "── {started}\n{}", output.trim_end_matches('\n')).expect("a string takes any text");
     }
-}
-
-/// A run's duration, from the start of its first attempt to its outcome. `None` if it had no attempt.
-pub(crate) fn took_ms(fire: &Fire) -> Option<u64> {
-    let first = fire.log.first()?;
-    let until_outcome_ms = fire.outcome.at.as_millis().saturating_sub(first.started_at.as_millis());
-    // The outcome's time is coarser than the attempt's own measurement, and stands still on a test clock.
-    Some(until_outcome_ms.max(first.took_ms))
 }

@@ -11,17 +11,17 @@ use crate::failed;
 use crate::format::{elapsed, lines, offset, percent, share, short, title_of};
 use crate::job_output::JobOutput;
 use crate::list;
+use crate::run_times::RunDuration;
 use crate::status::Badge;
 use crate::times::Times;
 use crate::visit::{PageResult, Visit};
 use xcron_types::fires::{Attempt, Fire, FireInProgress, FirePage, ReportedStatus};
 use xcron_types::job_output::CUT_MARK;
 use xcron_types::json::Timestamp;
-use xcron_types::language::Phrase;
 use xcron_types::runs::{Run, RunFilter, RunStatus};
 use xcron_types::task::Verdict;
 use xcron_types::tokens::Scope;
-use xcron_types::v1::{Delivery, FailureResolution, Outcome, RenderedRequest, ResolvedBy, TaskInfo, Trigger};
+use xcron_types::v1::{Delivery, FailureResolution, Outcome, RenderedRequest, RunState, TaskInfo, Trigger};
 
 /// Page size for searching a task's history. `PAGES_MAX` such pages cover the largest history that a task can keep.
 const PAGE_SIZE: usize = 250;
@@ -51,7 +51,9 @@ struct RunPage<'a> {
 #[template(path = "listed_run.html")]
 struct ListedRun<'a> {
     v: &'a Visit,
-    run: Run,
+    /// `None` if the list has dropped the run too, so that only its resolution is known.
+    run: Option<Run>,
+    resolution: Option<FailureResolution>,
 }
 
 /// Everything that a task's history has about one run. There can be several entries, because a manual retry keeps the
@@ -64,8 +66,16 @@ struct RunHistory {
     outcome: Option<Outcome>,
     /// The run's attempts, including those of manual retries, oldest first.
     attempts: Vec<Attempt>,
-    /// When the latest manual retry made its first attempt, or the original run if there was no retry.
+    /// The number of attempts, including those that are not on record or not shown.
+    attempt_count: usize,
+    /// The due time of the run's oldest entry. The retry of a period has a due time of its own.
+    due_at: Option<Timestamp>,
+    /// When the run's first attempt started. `None` if that attempt is no longer on record.
     started_at: Option<Timestamp>,
+    /// The duration of the run's latest finished entry that has an attempt.
+    duration: Option<RunDuration>,
+    /// For each entry that ended together with its last job: when that job's attempt started, and when it ended.
+    job_ends: Vec<(Timestamp, Timestamp)>,
 }
 
 /// Whether this is the run in the page's URL. A run without an attempt has no id, so its due time identifies it.
@@ -173,8 +183,9 @@ impl HistorySearch<'_> {
 
         let was_manual_retry = is_manual_retry(entry.outcome.trigger);
         // If an unsent retry of this run was set aside, use that retry's outcome, because it is newer.
-        let outcome = self.latest_outcome(entry.outcome);
-        self.found.add_older_entry(outcome, entry.log);
+        let outcome = self.latest_outcome(entry.outcome.clone());
+        self.found.outcome.get_or_insert(outcome);
+        self.found.add_older_entry(entry);
 
         if was_manual_retry {
             SearchState::KeepSearching
@@ -203,11 +214,19 @@ fn is_manual_retry(trigger: Trigger) -> bool {
     trigger == Trigger::Redrive
 }
 
+/// When attempt 1 started, if it is among `attempts`.
+fn start_of_first(attempts: &[Attempt]) -> Option<Timestamp> {
+    let first = attempts.first().filter(|attempt| attempt.attempt == 1)?;
+    Some(first.started_at)
+}
+
 impl RunHistory {
     /// Records that the run is in progress, with its attempts so far.
     fn set_in_progress(&mut self, run: FireInProgress) {
         self.attempts.clone_from(&run.log);
-        self.started_at = run.log.first().map(|attempt| attempt.started_at);
+        self.attempt_count = run.attempts.into();
+        self.due_at = Some(run.due_at);
+        self.started_at = start_of_first(&run.log);
         self.open = Some(run);
     }
 
@@ -223,19 +242,25 @@ impl RunHistory {
         } else if history_lacks_outcome {
             if self.attempts.is_empty() {
                 self.attempts = attempts_of_open_failure(visit).await;
+                self.attempt_count = failure.attempts.into();
             }
             self.outcome = Some(failure);
         }
     }
 
-    /// Adds an entry that is older than all entries so far. Its outcome and start time count only if no newer entry
-    /// has supplied them.
-    fn add_older_entry(&mut self, outcome: Outcome, attempts: Vec<Attempt>) {
-        if self.started_at.is_none() {
-            self.started_at = attempts.first().map(|attempt| attempt.started_at);
+    /// Adds the attempts and times of an entry that is older than all entries so far.
+    fn add_older_entry(&mut self, entry: Fire) {
+        let outcome = &entry.outcome;
+        self.attempt_count += usize::from(outcome.attempts);
+        self.due_at = Some(outcome.due_at);
+        self.started_at = start_of_first(&entry.log);
+        self.duration = self.duration.or(RunDuration::of_fire(&entry));
+        if let Some(last) = entry.log.last()
+            && last.job_reason.as_ref() == Some(&outcome.reason)
+        {
+            self.job_ends.push((last.started_at, outcome.at));
         }
-        self.outcome.get_or_insert(outcome);
-        self.attempts.splice(..0, attempts);
+        self.attempts.splice(..0, entry.log);
     }
 
     fn is_running(&self) -> bool {
@@ -272,6 +297,8 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
         // The task exists, but has no record of this run.
         (None, None) => return page_without_history(&visit).await,
     };
+
+    let due_at = history.due_at.unwrap_or(due_at);
 
     // The run's HTTP request with its placeholders filled in, if the callback is a template.
     let request = load_rendered_request(&visit, &task).await;
@@ -327,13 +354,37 @@ async fn page_without_history(visit: &Visit) -> PageResult {
     let listed = list::read_from_start(request, LISTED_RUNS_SEARCHED).await?;
 
     let mut runs = listed.entries.into_iter();
-    let Some(run) = runs.find(|run| is_requested_run(visit, run.fire_id.as_deref(), run.due_at)) else {
+    let run = runs.find(|run| is_requested_run(visit, run.fire_id.as_deref(), run.due_at));
+    let resolution = match &run {
+        Some(run) => run.resolution.clone(),
+        None => remembered_resolution(visit).await?,
+    };
+    if run.is_none() && resolution.is_none() {
         let detail = visit.t("This run is not in the history of task {}.").with(&visit.id);
         return Err(PageError::new(StatusCode::NOT_FOUND, detail));
-    };
+    }
 
     let title = visit.t("Run of {}").with(&visit.id);
-    Ok(visit.show_in_section("/runs", title, &ListedRun { v: visit, run }))
+    Ok(visit.show_in_section(
+        "/runs",
+        title,
+        &ListedRun {
+            v: visit,
+            run,
+            resolution,
+        },
+    ))
+}
+
+/// How the run's failure was closed, if its task still knows that.
+async fn remembered_resolution(visit: &Visit) -> Result<Option<FailureResolution>, PageError> {
+    let request = visit.in_namespace(visit.api.list_fires(&visit.id));
+    match request.param("open_failure", &visit.run).await.map_err(PageError::from) {
+        Ok(page) => Ok(page.resolution),
+        // The task is gone, or the URL has a due time instead of an id.
+        Err(error) if matches!(error.status, StatusCode::NOT_FOUND | StatusCode::BAD_REQUEST) => Ok(None),
+        Err(error) => Err(error),
+    }
 }
 
 pub(crate) async fn retry(visit: Arc<Visit>) -> PageResult {
@@ -350,8 +401,8 @@ impl RunPage<'_> {
         if self.history.open.is_some() {
             return false;
         }
-        let mut queued = self.task.queued.iter();
-        queued.any(|run| run.trigger == Trigger::Redrive && run.due_at == self.due_at)
+        let outcome = self.history.outcome.as_ref();
+        outcome.is_some_and(|outcome| outcome.run_state() == RunState::Retrying)
     }
 
     /// The run's final outcome. `None` while the run is in progress or queued for a retry.
@@ -364,14 +415,15 @@ impl RunPage<'_> {
 
     fn badge(&self) -> Badge {
         match (&self.history.open, self.outcome()) {
-            (Some(open), _) => self.v.in_progress(open.status),
-            (None, Some(outcome)) => self.v.verdict(outcome.verdict),
-            (None, None) => Badge::new("idle", self.v.t("Queued")),
+            (Some(open), _) => self.v.in_progress(open),
+            (None, Some(outcome)) => self.v.outcome_state(outcome),
+            (None, None) => self.v.run_state(RunState::Retrying),
         }
     }
 
     fn has_failed(&self) -> bool {
-        self.outcome().is_some_and(|outcome| outcome.verdict == Verdict::Failed)
+        self.outcome()
+            .is_some_and(|outcome| outcome.verdict == Verdict::Failed && !outcome.run_state().is_settled())
     }
 
     /// Whether this run's long job was reported as succeeded more than once, meaning that its work was done twice.
@@ -400,15 +452,6 @@ impl RunPage<'_> {
     fn can_retry(&self) -> bool {
         self.is_between_attempts()
             || (self.is_open() && !self.outcome().is_some_and(failed::is_summary_of_old_failures))
-    }
-
-    fn resolved(&self, resolution: &FailureResolution) -> Phrase<'static> {
-        match resolution.by {
-            ResolvedBy::Backfill => self.v.t("A backfill has done this run's work."),
-            ResolvedBy::LaterRun => self.v.t("A later run has done this run's work."),
-            ResolvedBy::LateSuccess => self.v.t("This run has succeeded after all."),
-            _ => self.v.t("Resolved."),
-        }
     }
 
     /// Whether an at-most-once run has already been sent, so that a retry could repeat the receiver's work.
@@ -442,10 +485,27 @@ impl RunPage<'_> {
         let end = if self.is_running(attempt) {
             Some(self.times.now())
         } else {
-            attempt.report.as_ref().map(|report| report.at)
+            self.end_of_job(attempt)
         };
         let job_ms = end.map_or(0, |end| end.as_millis().saturating_sub(attempt.started_at.as_millis()));
         job_ms.max(attempt.took_ms)
+    }
+
+    /// When the job that `attempt` started has ended, or else when it last reported.
+    fn end_of_job(&self, attempt: &Attempt) -> Option<Timestamp> {
+        let reported_at = attempt.report.as_ref().map(|report| report.at);
+        let has_final_report = attempt
+            .report
+            .iter()
+            .any(|report| report.status != ReportedStatus::Running);
+        if has_final_report || attempt.job_reason.is_none() {
+            return reported_at;
+        }
+
+        // A job that timed out or was cancelled has no final report. If no attempt followed, it ended with its run.
+        let mut ends = self.history.job_ends.iter();
+        let ended = ends.find(|(started_at, _)| *started_at == attempt.started_at);
+        ended.map(|(_, ended_at)| *ended_at).or(reported_at)
     }
 
     /// The timeline's start and length in milliseconds, from the start of the first attempt to the end of the last.
@@ -462,10 +522,16 @@ impl RunPage<'_> {
         (start_ms, end_ms.unwrap_or(0) - start_ms)
     }
 
-    /// The run's duration. After a manual retry, only that retry counts. `None` if there was no attempt.
-    fn duration_ms(&self) -> Option<u64> {
-        let (start_ms, length_ms) = self.axis();
-        Some((start_ms + length_ms).saturating_sub(self.history.started_at?.as_millis()))
+    fn duration(&self) -> Option<RunDuration> {
+        match &self.history.open {
+            Some(run) => RunDuration::until(&run.log, self.times.now()),
+            None => self.history.duration,
+        }
+    }
+
+    /// The number of the run's earliest attempts that the page does not show.
+    fn omitted_attempts(&self) -> usize {
+        self.history.attempt_count.saturating_sub(self.history.attempts.len())
     }
 
     /// An attempt's offset and width on the timeline, as percentages. The width is at least 1%, to keep it visible.
@@ -482,7 +548,7 @@ impl RunPage<'_> {
     fn tone(&self, attempt: &Attempt) -> &'static str {
         let is_last = self.history.attempts.last() == Some(attempt);
         match self.outcome() {
-            Some(outcome) if is_last && outcome.attempts > 0 => crate::status::tone(outcome.verdict),
+            Some(outcome) if is_last && outcome.attempts > 0 => crate::status::tone(RunState::from(outcome.verdict)),
             _ if self.is_running(attempt) => "busy",
             _ => "bad",
         }

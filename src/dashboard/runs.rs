@@ -8,8 +8,10 @@ use futures_util::future::join5;
 use crate::charts::Chart;
 use crate::error::PageError;
 use crate::failed::{Failures, GROUPS_SHOWN, READ_MAX, ROWS_SHOWN};
-use crate::format::{elapsed, excerpt, grouped, percent};
+use crate::format::{excerpt, grouped, percent};
 use crate::list::{self, List};
+use crate::run_list;
+use crate::run_times::RunDuration;
 use crate::time_range::TimeRange;
 use crate::visit::{PageResult, Visit};
 use xcron_types::query;
@@ -79,6 +81,7 @@ impl<'a> Runs<'a> {
         let mut listed = listed?;
         let in_progress = running?.into_iter().chain(retrying?);
         listed.entries.splice(..0, in_progress);
+        run_list::remove_repeats(&mut listed.entries);
 
         self.page = Some(listed);
         // If the statistics could not be read, they are `None`, and the page shows no error.
@@ -105,8 +108,7 @@ async fn read_listed_runs(visit: &Visit, filter: &RunFilter, range: &TimeRange) 
         filter.since = Some(range.since);
     }
 
-    let request = visit.in_namespace(visit.api.list_runs(&filter)).page_size(ROWS);
-    list::read(request, visit.fields.given("page_token"), ROWS).await
+    run_list::read(visit, &filter, visit.fields.given("page_token"), ROWS, ROWS).await
 }
 
 /// Fetches the first few runs with `wanted_status` (running or retrying), to show above the finished ones. The result
@@ -150,8 +152,7 @@ async fn read_failures(visit: &Visit, filter: &RunFilter) -> Result<Option<Failu
     let is_first_page = visit.fields.given("page_token").is_none();
     let includes_failures = filter.status.is_none() && matches!(filter.verdict, None | Some(Verdict::Failed));
 
-    // A live refresh leaves this section alone, to preserve the visitor's selection.
-    if !is_first_page || !includes_failures || visit.is_refresh {
+    if !is_first_page || !includes_failures {
         return Ok(None);
     }
     Failures::matching(visit, READ_MAX).await.map(Some)

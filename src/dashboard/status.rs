@@ -1,10 +1,16 @@
-//! The labels and visual styles for task health, run results and failure reasons. A *tone* is a colour with an icon.
+//! The labels and visual styles for task health, the states of runs and failure reasons. A *tone* is a colour with an icon.
+//!
+//! The API says which state a run is in. No page derives one from a verdict.
+
+use std::collections::BTreeSet;
 
 use crate::arg::Arg;
 use crate::format::grouped;
 use crate::visit::Visit;
-use xcron_types::runs::{Run, RunStatus};
-use xcron_types::v1::{Health, Outcome, TaskInfo, Trigger, Verdict};
+use xcron_types::fires::{Attempt, FireInProgress};
+use xcron_types::language::Phrase;
+use xcron_types::runs::Stats;
+use xcron_types::v1::{FailureResolution, Health, Outcome, ResolvedBy, RunState, TaskInfo, Trigger, Verdict};
 
 pub(crate) struct Badge {
     /// The CSS class and icon name: `good`, `bad`, `warn`, `busy`, `idle`, `paused` or `off`.
@@ -19,11 +25,29 @@ impl Badge {
     }
 }
 
-pub(crate) fn tone(verdict: impl Arg<Verdict>) -> &'static str {
-    match verdict.value() {
-        Verdict::Delivered => "good",
-        Verdict::Failed => "bad",
-        Verdict::Skipped | Verdict::Cancelled => "off",
+/// The number of runs in one state, for a legend or a chart.
+pub(crate) struct Total {
+    pub(crate) tone: &'static str,
+    pub(crate) count: u64,
+    /// The state's name, as it follows a number.
+    pub(crate) word: String,
+}
+
+/// Joins totals into a text such as "4 succeeded, 1 failed".
+pub(crate) fn in_words(totals: &[Total]) -> String {
+    let parts = totals
+        .iter()
+        .map(|total| format!("{} {}", grouped(total.count), total.word));
+    parts.collect::<Vec<_>>().join(", ")
+}
+
+pub(crate) fn tone(state: impl Arg<RunState>) -> &'static str {
+    match state.value() {
+        RunState::Succeeded | RunState::Repaired => "good",
+        RunState::Failed | RunState::InDoubt => "bad",
+        RunState::Retrying | RunState::Stopping => "warn",
+        RunState::Running => "busy",
+        _ => "off",
     }
 }
 
@@ -34,13 +58,41 @@ pub(crate) fn is_run(outcome: &Outcome) -> bool {
     outcome.trigger != Trigger::Result && !is_replaced
 }
 
+/// Keeps one entry for each run, the first, and drops the entries that are not runs. A manual retry gives its run
+/// another entry with the same id.
+pub(crate) fn distinct_runs<T>(newest_first: impl IntoIterator<Item = T>, outcome: fn(&T) -> &Outcome) -> Vec<T> {
+    let mut seen_ids = BTreeSet::new();
+    let is_new_run = |entry: &T| {
+        let outcome = outcome(entry);
+        is_run(outcome) && outcome.fire_id.clone().is_none_or(|id| seen_ids.insert(id))
+    };
+    newest_first.into_iter().filter(is_new_run).collect()
+}
+
+/// The task's latest runs, oldest first.
 pub(crate) fn runs_of(task: &TaskInfo) -> Vec<&Outcome> {
-    task.outcomes.iter().filter(|outcome| is_run(outcome)).collect()
+    let mut runs = distinct_runs(task.outcomes.iter().rev(), |outcome| outcome);
+    runs.reverse();
+    runs
+}
+
+/// The number of these runs that a total shows under `state`. As in the API's counts, repaired runs have succeeded.
+pub(crate) fn count_runs<'r>(runs: impl IntoIterator<Item = &'r Outcome>, state: RunState) -> u64 {
+    let counts_as = |run: &Outcome| match run.run_state() {
+        RunState::Repaired => RunState::Succeeded,
+        other => other,
+    };
+    let matching = runs.into_iter().filter(|run| counts_as(run) == state);
+    matching.map(|run| run.dues).sum()
 }
 
 impl Visit {
     /// Chooses the status badge for a task. The first matching arm wins, so that problems take precedence.
     pub(crate) fn health(&self, task: &TaskInfo) -> Badge {
+        if let Some(state) = task.state_beyond_health() {
+            return self.run_state(state);
+        }
+
         let has_recent_success = runs_of(task).iter().any(|run| run.verdict == Verdict::Delivered);
         let is_overdue = task.unfinished.overdue > 0;
         let has_open_failures = task.unfinished.open_failures > 0;
@@ -64,27 +116,85 @@ impl Visit {
         }
     }
 
-    pub(crate) fn verdict(&self, verdict: impl Arg<Verdict>) -> Badge {
-        let text = match verdict.value() {
-            Verdict::Delivered => self.t("Succeeded"),
-            Verdict::Failed => self.t("Failed"),
-            Verdict::Skipped => self.t("Skipped"),
-            Verdict::Cancelled => self.t("Cancelled"),
+    pub(crate) fn run_state(&self, state: impl Arg<RunState>) -> Badge {
+        let state = state.value();
+        let text = match state {
+            RunState::Running => self.t("Running"),
+            RunState::Retrying => self.t("Retrying"),
+            RunState::Stopping => self.t("Stopping"),
+            RunState::Succeeded => self.t("Succeeded"),
+            RunState::Repaired => self.t("Repaired"),
+            RunState::Failed => self.t("Failed"),
+            RunState::InDoubt => self.t("In doubt"),
+            RunState::Resolved => self.t("Resolved"),
+            RunState::Closed => self.t("Repaired or resolved"),
+            RunState::Skipped => self.t("Skipped"),
+            RunState::Cancelled => self.t("Cancelled"),
+            _ => self.t("Result unknown"),
         };
-        Badge::new(tone(verdict), text)
+        Badge::new(tone(state), text)
     }
 
-    pub(crate) fn in_progress(&self, status: impl Arg<RunStatus>) -> Badge {
-        match status.value() {
-            RunStatus::Retrying => Badge::new("warn", self.t("Retrying")),
-            RunStatus::Running | RunStatus::Finished | RunStatus::Unknown => Badge::new("busy", self.t("Running")),
+    /// The badge for an entry of a task's history. A call to `on_result` is not a run, and must not look like one.
+    pub(crate) fn outcome_state(&self, outcome: &Outcome) -> Badge {
+        match (outcome.trigger, outcome.verdict) {
+            (Trigger::Result, Verdict::Delivered) => Badge::new("off", self.t("Notified")),
+            (Trigger::Result, _) => Badge::new("warn", self.t("Not notified")),
+            _ => self.run_state(outcome.run_state()),
         }
     }
 
-    pub(crate) fn run_status(&self, run: &Run) -> Badge {
-        match run.verdict {
-            Some(verdict) => self.verdict(verdict),
-            None => self.in_progress(run.status),
+    pub(crate) fn in_progress(&self, run: &FireInProgress) -> Badge {
+        self.run_state(RunState::from(run.status))
+    }
+
+    /// The totals of a legend, in the order of a chart's segments. Only successes and failures are included if they are zero.
+    pub(crate) fn totals(&self, count: impl Fn(RunState) -> u64) -> Vec<Total> {
+        let states = [
+            RunState::Succeeded,
+            RunState::Failed,
+            RunState::InDoubt,
+            RunState::Running,
+            RunState::Retrying,
+            RunState::Stopping,
+            RunState::Resolved,
+            RunState::Closed,
+            RunState::Skipped,
+            RunState::Cancelled,
+        ];
+
+        let mut totals = Vec::new();
+        for state in states {
+            let count = count(state);
+            if count > 0 || matches!(state, RunState::Succeeded | RunState::Failed) {
+                let Badge { tone, text } = self.run_state(state);
+                let word = text.to_lowercase();
+                totals.push(Total { tone, count, word });
+            }
+        }
+        totals
+    }
+
+    pub(crate) fn totals_of_stats(&self, stats: &Stats) -> Vec<Total> {
+        self.totals(|state| stats.count(state))
+    }
+
+    /// Says how a run's failure was closed.
+    pub(crate) fn resolution(&self, resolution: &FailureResolution) -> Phrase<'static> {
+        match resolution.by {
+            ResolvedBy::Redrive => self.t("A retry has done this run's work."),
+            ResolvedBy::Backfill => self.t("A backfill has done this run's work."),
+            ResolvedBy::LaterRun => self.t("A later run has done this run's work."),
+            ResolvedBy::LateSuccess => self.t("This run has succeeded after all."),
+            _ => self.t("Resolved."),
+        }
+    }
+
+    /// How an attempt has ended. If it started a long job, that is how the job has ended, not the response 202.
+    pub(crate) fn attempt_result(&self, attempt: &Attempt) -> String {
+        match &attempt.job_reason {
+            Some(reason) => self.reason(reason),
+            None => self.reason(&attempt.reason),
         }
     }
 
@@ -103,9 +213,11 @@ impl Visit {
     /// A text summary of the dots that show a task's latest runs, such as "Last 5 runs: 4 succeeded, 1 failed".
     pub(crate) fn tally(&self, task: &TaskInfo) -> String {
         let runs = runs_of(task);
-        let count = |verdict| grouped(runs.iter().filter(|run| run.verdict == verdict).count());
-        let text = self.t("Last {} runs: {} succeeded, {} failed").with(runs.len());
-        text.with(count(Verdict::Delivered)).with(count(Verdict::Failed)).into()
+        let totals = self.totals(|state| count_runs(runs.iter().copied(), state));
+        self.t("Last {} runs: {}")
+            .with(runs.len())
+            .with(in_words(&totals))
+            .into()
     }
 
     /// Translates an API reason code into a readable label. An unknown code is returned unchanged.

@@ -1,22 +1,27 @@
-//! `/flows/target`: one target (a callback's scheme, host and port), with a chart of its errors in the last 24 hours.
+//! `/flows/target`: one target (a callback's scheme, host and port), with its pause, its limits, and a chart of its
+//! errors in the last 24 hours.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use askama::Template;
-use futures_util::future::try_join;
+use futures_util::TryFutureExt;
+use futures_util::future::try_join3;
 
 use crate::charts::{Bar, Chart};
 use crate::error::PageError;
 use crate::fields::with_parameter;
 use crate::format::{excerpt, grouped};
-use crate::list::{self, List};
+use crate::list::List;
+use crate::run_list;
 use crate::visit::{PageResult, Visit};
+use xcron_types::flows::Flow;
 use xcron_types::json::Timestamp;
 use xcron_types::runs::{Run, RunFilter, RunStatus};
 use xcron_types::task::Verdict;
 use xcron_types::tokens::Scope;
+use xcron_types::v1::RunState;
 
 const BAR_MS: u64 = 30 * 60_000;
 const BARS: u64 = 48;
@@ -29,6 +34,9 @@ const PAGE_SIZE: usize = 250;
 struct TargetPage<'a> {
     v: &'a Visit,
     target: &'a str,
+    /// The target's pause and limits.
+    flow: Flow,
+    /// The failed runs that are not repaired or resolved.
     failed: List<Run>,
     /// The runs that wait for a retry. With persistent retries, an outage has only these, and no failed run for days.
     retrying: List<Run>,
@@ -61,11 +69,23 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
         status: Some(RunStatus::Retrying),
         ..RunFilter::default()
     };
-    let (failed, retrying) = try_join(read_runs(&visit, target, failed), read_runs(&visit, target, retrying)).await?;
+    let flow = visit.in_namespace(visit.api.get_flow(target)).into_future().err_into();
+    let (mut failed, mut retrying, flow) = try_join3(
+        read_runs(&visit, target, failed),
+        read_runs(&visit, target, retrying),
+        flow,
+    )
+    .await?;
+
+    // A failed run whose manual retry is under way counts as retrying, and only once.
+    let is_being_retried = |run: &mut Run| matches!(run.run_state(), RunState::Retrying | RunState::Running);
+    retrying.entries.extend(failed.entries.extract_if(.., is_being_retried));
+    run_list::remove_repeats(&mut retrying.entries);
 
     let page = TargetPage {
         v: &visit,
         target,
+        flow,
         failed,
         retrying,
     };
@@ -74,8 +94,7 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
 
 async fn read_runs(visit: &Visit, target: &str, mut filter: RunFilter) -> Result<List<Run>, PageError> {
     filter.target = Some(target.to_owned());
-    let request = visit.in_namespace(visit.api.list_runs(&filter)).page_size(PAGE_SIZE);
-    list::read_from_start(request, RUNS_MAX).await
+    run_list::read(visit, &filter, None, PAGE_SIZE, RUNS_MAX).await
 }
 
 impl TargetPage<'_> {

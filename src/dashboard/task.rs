@@ -13,14 +13,15 @@ use crate::definition::DefinitionText;
 use crate::error::PageError;
 use crate::failed;
 use crate::fields::with_parameter;
-use crate::format::{elapsed, excerpt, grouped, lines, percent, title_of};
+use crate::format::{excerpt, grouped, lines, percent, title_of};
 use crate::frame::redirect;
 use crate::language::Locale;
 use crate::list::List;
 use crate::month::{Month, WEEK, weeks};
 use crate::periods::{Periods, UNCLOSED_ROWS};
-use crate::recent_runs::{RecentRuns, took_ms};
+use crate::recent_runs::RecentRuns;
 use crate::revisions;
+use crate::run_times::RunDuration;
 use crate::status::{is_run, runs_of, tone};
 use crate::times::{Times, zone_of};
 use crate::visit::{PageResult, Visit};
@@ -34,7 +35,7 @@ use xcron_types::periods::RunPeriod;
 use xcron_types::revisions::RevisionList;
 use xcron_types::task::Verdict;
 use xcron_types::tokens::Scope;
-use xcron_types::v1::{Delivery, Explanation, Fired, Outcome, PauseRequest, RunCounts, TaskInfo, TaskStatus, Trigger};
+use xcron_types::v1::{Delivery, Explanation, Fired, Outcome, PauseRequest, TaskInfo, TaskStatus, Trigger};
 
 const HISTORY_ROWS: usize = 10;
 const OPEN_FAILURE_ROWS: usize = 5;
@@ -155,6 +156,11 @@ impl<'a> TaskDetails<'a> {
         failure.in_doubt || (failure.sent && self.task.definition.delivery == Some(Delivery::AtMostOnce))
     }
 
+    fn scheduled_runs_so_far(&self) -> u64 {
+        let counts = self.task.counts;
+        counts.delivered + counts.failed + counts.skipped
+    }
+
     /// The number of open failures that the banner has no row for.
     fn unlisted_failures(&self) -> u64 {
         let unlisted = self.open.iter().rev().skip(OPEN_FAILURE_ROWS);
@@ -168,8 +174,8 @@ impl<'a> TaskDetails<'a> {
         }
 
         let mut history = self.fires.entries.iter();
-        let latest = history.find(|fire| is_run(&fire.outcome.clone()))?;
-        if latest.outcome.verdict != Verdict::Failed {
+        let latest = history.find(|fire| is_run(&fire.outcome))?;
+        if latest.outcome.verdict != Verdict::Failed || latest.outcome.run_state().is_settled() {
             return None;
         }
         Some((latest, latest.log.last()?))

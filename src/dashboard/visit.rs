@@ -293,10 +293,18 @@ impl Visit {
 
     /// The link to the bulk retry, with those of the current page's filters that it supports.
     pub(crate) fn retry_page(&self) -> String {
-        match self.fields.query(&["label", "target", "since", "until"]) {
-            query if query.is_empty() => self.link_to("/retry"),
-            query => self.link_to(format!("/retry?{query}")),
+        let mut path = match self.fields.query(&["label", "target", "since", "until"]) {
+            query if query.is_empty() => "/retry".to_owned(),
+            query => format!("/retry?{query}"),
+        };
+
+        // A preset such as "1 hour" stands for a start.
+        if self.fields.given("since").is_none()
+            && let Ok(last) = self.fields.get("last").parse::<xcron_types::json::Duration>()
+        {
+            path = with_parameter(&path, "since", &self.times.ago(last.as_millis()).to_string());
         }
+        self.link_to(path)
     }
 
     /// The `--api` flag, with this node's address, for the example CLI commands that pages show.

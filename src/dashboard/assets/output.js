@@ -8,9 +8,23 @@ import { isAtEnd, isSelected } from "./reading.js";
 
 /** A box with this many characters takes no more until the reader returns to its end. */
 const LENGTH_MAX = 256 * 1024;
+const HEADINGS = /^── .*\n/gm;
 
 /** The newest tail that the box shows. */
 let shownTail = "";
+
+/**
+ * On a task's page, the tail has a heading before each attempt's output, and each output may be cut by itself.
+ * Returns the part of the tail that follows the last heading that is shown, or else the whole tail.
+ * @param {string} shown
+ * @param {string} tail
+ * @returns {string}
+ */
+function afterLastShownHeading(shown, tail) {
+  const heading = shown.match(HEADINGS)?.at(-1);
+  if (!heading || !tail.includes(heading)) return tail;
+  return tail.slice(tail.lastIndexOf(heading) + heading.length);
+}
 
 /**
  * Joins the shown text and a newer tail at the lines that they share. Without any, the tail's mark shows the gap.
@@ -21,12 +35,13 @@ let shownTail = "";
  */
 function joined(shown, tail, cutMark) {
   const completeLines = shown.slice(0, shown.lastIndexOf("\n") + 1);
-  const text = tail.startsWith(cutMark) ? tail.slice(cutMark.length) : tail;
+  const newer = afterLastShownHeading(completeLines, tail);
+  const text = newer.startsWith(cutMark) ? newer.slice(cutMark.length) : newer;
 
   for (let end = text.length; end > 0; end--) {
     if (text[end - 1] === "\n" && completeLines.endsWith(text.slice(0, end))) return completeLines + text.slice(end);
   }
-  return completeLines + tail;
+  return completeLines + newer;
 }
 
 /**

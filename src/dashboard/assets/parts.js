@@ -1,7 +1,7 @@
 // Replaces parts of the page by newer ones from the node, and keeps relative times up to date.
 
 import { updateOutput } from "./output.js";
-import { isSelected, keepingScroll, setText } from "./reading.js";
+import { isSelected, keepingPlace, setText } from "./reading.js";
 
 const TIMEOUT_MS = 15000;
 const UNITS = [[86400, "day"], [3600, "hour"], [60, "minute"], [1, "second"]];
@@ -52,10 +52,19 @@ export async function load(url, isRefresh = true, body = undefined) {
   }
 }
 
-/** Nothing changes under the hands of somebody who types, selects, or has opened something. */
+/** Nothing changes under the hands of somebody who types, ticks or selects. */
 function isInUse(part) {
   if (document.querySelector("dialog[open]")) return true;
-  return part.querySelector("details[open], :checked, :focus-visible, :active") || isSelected(part);
+  return part.querySelector(":checked, :is(input:not([type=checkbox]), textarea, select):focus, :active") || isSelected(part);
+}
+
+/** The words with which a part states how things stand. Times and progress are not among them. */
+const claims = (part) => [...part.querySelectorAll(".badge, .tag, .key, h2, button")].map((element) => element.textContent).join();
+
+/** A part that has the keyboard's focus or an opened section is replaced only when what it claims is no longer true. */
+function mayBeReplaced(part, newer) {
+  if (isInUse(part)) return false;
+  return !part.querySelector("details[open], :focus-visible") || claims(part) !== claims(newer);
 }
 
 /** Replaces a part by that of the loaded page, or greys it if that has none. */
@@ -67,8 +76,8 @@ export function replace(part, loaded) {
 
   if (part.id === "output") {
     part.classList.toggle("stale", !updateOutput(part, newer));
-  } else if (!isInUse(part)) {
-    keepingScroll(part, () => {
+  } else if (mayBeReplaced(part, newer)) {
+    keepingPlace(part, () => {
       part.replaceChildren(...newer.childNodes);
       labelCells();
     });

@@ -1,5 +1,5 @@
 // @ts-check
-// Keeps the reader's scroll positions and selection while a page is refreshed.
+// Keeps the reader's scroll positions, focus and selection while a page is refreshed.
 
 /** The elements of refreshed parts that can have their own scroll bars. */
 const SCROLL_BOXES = ".foreign, .table, .pipeline";
@@ -34,20 +34,47 @@ export function isAtEnd(box) {
 }
 
 /**
- * Replaces the content of `part`, and scrolls each new box to where its predecessor was.
- * @param {Element} part
+ * Tells a link or button from its neighbours, also from the same button in another row.
+ * @param {Element} control
+ * @returns {string}
+ */
+function identityOf(control) {
+  const rowLink = control.closest("tr, li, .failure, .group")?.querySelector("a");
+  return `${rowLink?.getAttribute("href")} ${control.outerHTML}`;
+}
+
+/**
+ * Gives the focus to the successor of a control. Without one, the part takes it, so that no key starts another action.
+ * @param {HTMLElement} part
+ * @param {string} identity
+ * @returns {void}
+ */
+function refocus(part, identity) {
+  const successor = [...part.querySelectorAll("a, button, input, summary, [tabindex]")].find((control) => identityOf(control) === identity);
+  if (!successor) part.tabIndex = -1;
+  (successor instanceof HTMLElement ? successor : part).focus({ preventScroll: true });
+}
+
+/**
+ * Replaces the content of `part`. Keeps its opened sections, the focus, and the scroll position of each box.
+ * @param {HTMLElement} part
  * @param {() => void} replaceContent
  * @returns {void}
  */
-export function keepingScroll(part, replaceContent) {
+export function keepingPlace(part, replaceContent) {
   const positions = [...part.querySelectorAll(SCROLL_BOXES)].map((box) => ({
     left: box.scrollLeft,
     top: box.scrollTop,
     follows: box.scrollTop > 0 && isAtEnd(box),
   }));
+  const opened = [...part.querySelectorAll("details")].map((section) => section.open);
+  const focused = part.querySelector(":focus");
+  const identity = focused && identityOf(focused);
 
   replaceContent();
 
+  part.querySelectorAll("details").forEach((section, index) => (section.open ||= opened[index] ?? false));
+  if (identity) refocus(part, identity);
   part.querySelectorAll(SCROLL_BOXES).forEach((box, index) => {
     const position = positions[index];
     if (position) box.scrollTo(position.left, position.follows ? box.scrollHeight : position.top);
