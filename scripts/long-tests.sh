@@ -19,7 +19,7 @@ long_process_tests=(
     apply::ageing:: apply::plans:: a_second_apply_plans_nothing commands_have_forms_exit_codes
     # Features whose tests each start a cluster, or run many commands.
     access:: apply::later_fields:: apply::periods:: calls:: channels:: clearing:: commands::logs:: deletes::undo:: fields::
-    followers:: incidents:: jobs::fixed_delay:: jobs::output:: lists:: overdue:: periods::deploys:: periods::nodes::
+    followers:: front::balancer:: pages::states::every_page incidents:: jobs::fixed_delay:: jobs::output:: lists:: overdue:: periods::deploys:: periods::nodes::
     periods::retries:: persistent:: responses:: retry_many:: runs:: sdk::examples_of_ targets:: watching::
     due_times_from_a_wrong_clock edits::bulk:: edits::every_state:: edits::revisions:: edits::run_body::
     # A search through all source files, in tests/tidy.rs.

@@ -1,5 +1,6 @@
 //! What stands between a client and the API: reverse proxies, and callbacks that call a node.
 
+mod balancer;
 mod nginx;
 
 use hyper::Method;

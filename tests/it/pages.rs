@@ -16,6 +16,7 @@ mod api;
 mod counts;
 mod edits;
 mod forms;
+mod states;
 mod targets;
 
 /// The value of the first field with this name on a page.

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader};
+use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
 
 use serde_json::{Value, json};
@@ -14,12 +15,12 @@ use crate::harness::node::{Launch, Node, Place};
 use crate::harness::{PATIENCE, eventually};
 
 const MANUAL: &str = include_str!("../../../doc/operate/cluster.md");
-const CERTIFICATES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/certificates");
+pub(super) const CERTIFICATES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/certificates");
 /// The address from which the tests call. nginx calls the node from 127.0.0.1.
 const CLIENT: &str = "127.0.0.2";
 
 /// A process that ends with the test.
-struct Running(Child);
+pub(super) struct Running(Child);
 
 impl Drop for Running {
     fn drop(&mut self) {
@@ -43,48 +44,67 @@ fn block(language: &str) -> &'static str {
     rest.split_once("```").expect("its end").0
 }
 
+/// The path of nginx. `None` without nginx or curl.
+pub(super) fn find_nginx(test: &str) -> Option<&'static str> {
+    let is_there = |program: &&str| Command::new(program).arg("-V").output().is_ok();
+    let nginx = ["nginx", "/usr/sbin/nginx"].into_iter().find(is_there);
+    let nginx = nginx.filter(|_| is_there(&"curl"));
+    if nginx.is_none() {
+        not_run(test, "nginx and curl");
+    }
+    nginx
+}
+
+/// Adds the manual's flags for a node behind a proxy.
+pub(super) fn behind_proxy(launch: Launch) -> Launch {
+    let words = block("sh").split_whitespace();
+    let flags = words.skip_while(|word| *word != "--require-token");
+    flags.fold(launch, Launch::argument)
+}
+
+/// The manual's `server` block, for an nginx at `address` in front of `upstream`.
+pub(super) fn server_block(address: SocketAddr, upstream: &str) -> String {
+    block("nginx")
+        .replace("listen 443", &format!("listen {address}"))
+        .replace("127.0.0.1:8000", upstream)
+        .replace("/etc/nginx/xcron", &format!("{CERTIFICATES}/node"))
+}
+
+/// Starts nginx with these lines in its `http` block, and waits until it listens at `address`.
+pub(super) async fn start_nginx(nginx: &str, place: &Place, http: &str, address: SocketAddr) -> Running {
+    let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
+    let temporary = temporary.map(|kind| format!("{kind}_temp_path {kind};")).concat();
+    let head = "daemon off; master_process off; pid nginx.pid; error_log stderr; events {}";
+    let whole = format!("{head} http {{ access_log off; {temporary} {http} }}");
+    fs::write(place.path("nginx.conf"), whole).expect("writable");
+
+    let directory = place.path("").display().to_string();
+    let arguments = ["-e", "stderr", "-p", &directory, "-c", "nginx.conf"];
+    let child = Command::new(nginx).args(arguments).stderr(captured()).spawn();
+    let mut nginx = Running(child.expect("it starts"));
+    eventually("nginx listens", async || {
+        assert_eq!(nginx.0.try_wait().expect("it is our child"), None, "nginx has ended");
+        std::net::TcpStream::connect(address).ok()
+    })
+    .await;
+    nginx
+}
+
 impl Site {
     /// `None` without nginx or curl. The lines of the configuration that contain `without` are left out.
     async fn start(test: &str, without: &str) -> Option<Self> {
-        let is_there = |program: &&str| Command::new(program).arg("-V").output().is_ok();
-        let nginx = ["nginx", "/usr/sbin/nginx"].into_iter().find(is_there);
-        let Some(nginx) = nginx.filter(|_| is_there(&"curl")) else {
-            not_run(test, "nginx and curl");
-            return None;
-        };
+        let nginx = find_nginx(test)?;
         let place = Place::new();
-        let flags = block("sh")
-            .split_whitespace()
-            .skip_while(|word| *word != "--require-token");
         let launch = place.node().set("groups", 1).argument("--audit-writes");
-        let node = flags.fold(launch, Launch::argument).start().await;
-        let (address, directory) = (free_address(), place.path("").display().to_string());
-        let lines: Vec<_> = block("nginx").lines().filter(|line| !line.contains(without)).collect();
-        let server = (lines.join("\n").replace("listen 443", &format!("listen {address}")))
-            .replace("127.0.0.1:8000", &node.address().to_string())
-            .replace("/etc/nginx/xcron", &format!("{CERTIFICATES}/node"));
-        let temporary = ["client_body", "proxy", "fastcgi", "uwsgi", "scgi"];
-        let temporary = temporary.map(|kind| format!("{kind}_temp_path {kind};")).concat();
-        let head = "daemon off; master_process off; pid nginx.pid; error_log stderr; events {}";
-        let whole = format!("{head} http {{ access_log off; {temporary} {server} }}");
-        fs::write(place.path("nginx.conf"), whole).expect("writable");
-        let arguments = ["-e", "stderr", "-p", &directory, "-c", "nginx.conf"];
-        let mut nginx = Running(
-            Command::new(nginx)
-                .args(arguments)
-                .stderr(captured())
-                .spawn()
-                .expect("it starts"),
-        );
-        eventually("nginx listens", async || {
-            assert_eq!(nginx.0.try_wait().expect("it is our child"), None, "nginx has ended");
-            std::net::TcpStream::connect(address).ok()
-        })
-        .await;
+        let node = behind_proxy(launch).start().await;
+
+        let address = free_address();
+        let server = server_block(address, &node.address().to_string());
+        let lines: Vec<_> = server.lines().filter(|line| !line.contains(without)).collect();
         Some(Self {
             url: format!("https://{address}"),
             token: operator_token(&place),
-            _nginx: nginx,
+            _nginx: start_nginx(nginx, &place, &lines.join("\n"), address).await,
             _node: node,
             place,
         })

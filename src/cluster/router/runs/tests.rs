@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use parking_lot::Mutex;
 
 use super::prune::{PrunableGroup, RetentionLimits, prune};
-use super::requests::{CountRuns, ListRuns};
+use super::requests::{CountRuns, CountStateChanges, ListRuns, ReadStandings};
 use super::*;
 use crate::router::rpc::GroupRequest;
 use crate::router::wire::Codec;
@@ -346,4 +346,48 @@ async fn the_bytes_of_calls_and_replies_are_frozen() {
             (8, 1_166_698_767)
         ]
     );
+}
+
+#[test]
+fn the_bytes_of_states_are_frozen() {
+    let standing = RunStanding::from(RunState::Repaired);
+    let change = StateChange {
+        bucket_start_ms: 9,
+        verdict: Verdict::Failed,
+        state: Some(RunState::Resolved),
+        runs: 2,
+    };
+    let changes = StateChanges {
+        changes: vec![change],
+        is_partial: true,
+    };
+
+    assert_eq!(ReadStandings(GroupId(5), Vec::new()).encode()[..], [1, 27, 2, 5, 0]);
+    assert_eq!(
+        ReadStandings::codec().encode(&vec![(3, standing)])[..],
+        [1, 17, 2, 1, 3, 4, 0, 0]
+    );
+    assert_eq!(
+        CountStateChanges::codec().encode(&changes)[..],
+        [1, 17, 3, 1, 9, 1, 1, 7, 2, 1]
+    );
+}
+
+#[tokio::test]
+async fn a_count_says_when_it_has_not_looked_at_every_failure() {
+    let group = OneGroup::new();
+    group.add("a", Failed, 1..=200);
+    let period = Period {
+        namespace: "default".to_owned(),
+        since_ms: 0,
+        until_ms: HOUR_MS,
+        step_ms: MINUTE_MS,
+    };
+
+    for (rows_max, is_partial) in [(100, true), (1_000, false)] {
+        let found = states::changes(&group.store, &period, rows_max)
+            .await
+            .expect("readable");
+        assert_eq!(found.is_partial, is_partial, "{rows_max}");
+    }
 }

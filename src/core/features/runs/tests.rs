@@ -436,3 +436,20 @@ proptest! {
         prop_assert_eq!(single, batched);
     }
 }
+
+#[test]
+fn a_row_stores_its_resolution_as_a_section() {
+    let group = group_of(&runs_of(&one_shot("a"), &[Failed]));
+    let (_, mut row) = group.rows::<RunRow>().remove(0);
+    let plain = row.encode();
+    row.resolution = Some(Resolution {
+        run: FireKey::scheduled(5).run(1),
+        by: xcron_types::v1::ResolvedBy::Redrive,
+        at_ms: 7,
+        note: String::new(),
+    });
+
+    let bytes = row.encode();
+    assert_eq!(bytes, [&plain[..], &[1, 1, 6, 5, 1, 0, 0, 7, 0]].concat());
+    assert_eq!(RunRow::decode(&bytes), Ok(row));
+}
