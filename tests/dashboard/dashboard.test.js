@@ -201,7 +201,7 @@ story("what failed last night, what the receiver said, and a retry", "write", as
   await sees("#said", "ledger is locked by job J-771");
   await click(page.getByRole("button", { name: "Retry" }));
   await sees("#said", /cleared \d+ payments/);
-  await sees("h1", "Succeeded");
+  await sees("h1", "Repaired");
 });
 
 story("whether it runs on 1 October", "read", async ({ page, click, sees, link }) => {

@@ -75,7 +75,7 @@ before(async () => {
   await create("timed-out", job({ timeout: "2h" }));
   await create("silent", { ...job({ timeout: "1h", heartbeat: "1m" }), retry: { max_attempts: 2, initial_delay: "1d", max_delay: "1d" } });
   await create("stubborn", { retry: { max_attempts: 100, initial_delay: "3m", max_delay: "3m", jitter: "0%" } });
-  await post("/v1/clock:advance", { by: "2h1m" });
+  await post("/v1/clock/advance", { by: "2h1m" });
 
   browser = await chromium.launch({ executablePath: BROWSER });
 });

@@ -185,7 +185,7 @@ impl Site {
             let status = call(&mut self.client(0), Method::GET, "/v1/cluster", json!({})).await;
             let groups = status["groups"].as_array()?;
             let count = xcron_types::id::GroupCount::new(u16::try_from(groups.len()).ok()?)?;
-            let group = count.group_of(xcron_types::id::TaskId::parse(task).ok()?.key());
+            let group = count.group_of(xcron_types::id::TaskId::parse(task).ok()?.key().shard());
 
             let leader = &groups[usize::from(group.0)]["leader"];
             let node = status["nodes"].as_array()?.iter().find(|node| node["id"] == *leader)?;
