@@ -7,7 +7,7 @@ use askama::Template;
 
 use crate::error::PageError;
 use crate::findings::{self, ProblemRow, Remedy};
-use crate::format::{grouped, node_label, short, tenths};
+use crate::format::{grouped, node_label, tenths};
 use crate::status::Badge;
 use crate::visit::{PageResult, Visit};
 use xcron_types::cluster::{ClusterStatus, GroupStatus, NodeDisk, NodeStatus};

@@ -14,7 +14,7 @@ use crate::charts::Chart;
 use crate::error::PageError;
 use crate::fields::with_parameter;
 use crate::findings::{self, ProblemRow, Remedy, Severity, Subject};
-use crate::format::{grouped, percent, title_of};
+use crate::format::{percent, title_of};
 use crate::host::ACCEPTS_RECENT;
 use crate::list::{self, List, add_distinct};
 use crate::visit::{PageResult, Visit};
