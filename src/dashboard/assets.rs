@@ -17,7 +17,7 @@ const STYLE: &str = concat!(
     include_str!("assets/components.css"),
     include_str!("assets/pages.css"),
 );
-const FILES: [(&str, &str, &str); 16] = [
+const FILES: [(&str, &str, &str); 17] = [
     ("style.css", "text/css; charset=utf-8", STYLE),
     ("icon.svg", "image/svg+xml", include_str!("assets/icon.svg")),
     ("page.js", SCRIPT, include_str!("assets/page.js")),
@@ -32,6 +32,7 @@ const FILES: [(&str, &str, &str); 16] = [
     ("output.js", SCRIPT, include_str!("assets/output.js")),
     ("reading.js", SCRIPT, include_str!("assets/reading.js")),
     ("retry.js", SCRIPT, include_str!("assets/retry.js")),
+    ("submit.js", SCRIPT, include_str!("assets/submit.js")),
     ("unsaved.js", SCRIPT, include_str!("assets/unsaved.js")),
     ("zone.js", SCRIPT, include_str!("assets/zone.js")),
 ];

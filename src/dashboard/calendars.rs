@@ -336,8 +336,9 @@ pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
     let stored = visit.in_namespace(visit.api.get_calendar(&visit.id)).await?;
     let mut page = CalendarPage::new(&visit, stored);
 
-    // The field `version` identifies the stored calendar on which the visitor's edit is based.
-    if !visit.fields.is("version", &page.version()) {
+    // The field `version` identifies the stored calendar on which the visitor's edit is based. If the draft is what
+    // is stored, as after a repeated submission, nothing can be overwritten.
+    if !visit.fields.is("version", &page.version()) && page.draft != page.stored.definition {
         return Err(visit.conflict());
     }
     if let Some(Err(error)) = visit.fields.given("valid_until").map(read_date) {

@@ -98,7 +98,7 @@ test("the preview of an edit has the times that saving keeps", async () => {
   assert.ok((await textOf("#preview li")).includes(due));
 
   await type({ name: "renamed", max_runs: "2" });
-  await page.waitForFunction(() => document.querySelectorAll("#preview li").length === 2);
+  await page.locator("#preview li:nth-child(2):last-child").waitFor();
   assert.ok((await textOf("#preview li")).includes(due));
 });
 
@@ -351,6 +351,17 @@ test("a new token is for the selected namespace", async () => {
   await type({ name: "till" });
   await press("Create");
   assert.equal((await get("tokens")).tokens.find(({ name }) => name === "till").namespace, "billing");
+});
+
+test("a double click on Create shows the new token", async () => {
+  await open("/tokens");
+  await type({ name: "twice" });
+  const isSentAgain = await field("name").evaluate(({ form }) => {
+    form.requestSubmit();
+    return form.dispatchEvent(new Event("submit", { bubbles: true, cancelable: true }));
+  });
+  await page.locator("#made").waitFor();
+  assert.equal(isSentAgain, false);
 });
 
 test("a mistyped token does not end the session, and a correct one leads to the overview", async () => {

@@ -3,6 +3,7 @@
 import "./zone.js";
 import "./dialogs.js";
 import "./keys.js";
+import "./submit.js";
 import { follow } from "./live.js";
 import { labelCells, showTimes } from "./parts.js";
 

@@ -5,9 +5,9 @@
 //! versions of a field: shown, typed and stored. For example, a form shows `a=1 b=1`, the visitor types `a=2`, and a
 //! colleague stores `b=3`. Saving is refused, and the form returns with `a=2 b=3`. The next save writes only `a`.
 
-use super::{Field, Form, Kind};
 use crate::definition::DefinitionText;
 use crate::error::PageError;
+use crate::form::{Field, Form, Kind};
 use crate::format::excerpt;
 use crate::visit::Visit;
 

@@ -1,6 +1,6 @@
 //! Ties the API's texts to a form: its labels replace their paths, and the page's error marks its field.
 
-use super::{Field, Form, Kind};
+use crate::form::{Field, Form, Kind};
 use crate::visit::Visit;
 
 /// Whether `inner` is a part of the value at the path `outer`.

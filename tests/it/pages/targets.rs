@@ -36,5 +36,5 @@ async fn only_a_form_that_has_shown_a_limit_removes_it() {
     shows(browser, "/v1/flows/bank", "5/s").await;
 
     let (saved, _) = submit(browser, "/flows", &[("do", "set"), ("name", "bank"), ("edit", "bank")]).await;
-    assert!(saved.text().contains("`rate` (was 5/s)"), "{}", saved.text());
+    assert!(saved.text().contains("“Rate” (was 5/s)"), "{}", saved.text());
 }
