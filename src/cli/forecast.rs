@@ -7,11 +7,13 @@ use crate::output::Format;
 use crate::terminal;
 use xcron_types::forecast::Forecast;
 use xcron_types::instant::rfc3339_ms;
+use xcron_types::json::Timestamp;
 use xcron_types::text::{counted, thousands};
 
 const EXAMPLES: &str = "\
 Examples:
   xcron forecast
+  xcron forecast --at 2100-01-04T08:00:00+08:00
   xcron forecast --api http://10.0.0.1:8000
 
 All times are in UTC. To flatten a peak, give its tasks a --jitter or different minutes.";
@@ -26,6 +28,9 @@ const MINUTE_MS: u64 = 60_000;
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
 pub(super) struct Args {
+    /// Count the callbacks of this minute exactly, up to seven days ahead
+    #[arg(long, value_name = "TIMESTAMP")]
+    at: Option<Timestamp>,
     #[command(flatten)]
     online: Online,
     #[command(flatten)]
@@ -36,7 +41,11 @@ pub(super) struct Args {
 pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let api = args.online.api()?;
-    let forecast = runtime.block_on(api.sdk().forecast().into_future())?;
+    let mut request = api.sdk().forecast();
+    if let Some(at) = args.at {
+        request = request.param("at", at);
+    }
+    let forecast = runtime.block_on(request.into_future())?;
     let width = terminal::width().map_or(COLUMNS_MAX, usize::from);
     args.format.result(&text(&forecast, width), &forecast)?;
     Ok(if forecast.incomplete.is_empty() {
@@ -48,17 +57,22 @@ pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {
 
 fn text(forecast: &Forecast, width: usize) -> String {
     let about = if forecast.estimated { "about " } else { "" };
-    let mut lines = vec![format!(
-        "{about}{} in 24 hours (UTC)",
-        counted(forecast.fires, "callback")
-    )];
-    if forecast.fires > 0 {
+    let is_one_minute = forecast.minutes.len() == 1;
+    let span = if is_one_minute {
+        format!("in the minute from {}", forecast.from)
+    } else {
+        "in 24 hours (UTC)".to_owned()
+    };
+    let mut lines = vec![format!("{about}{} {span}", counted(forecast.fires, "callback"))];
+    if forecast.fires > 0 && !is_one_minute {
         lines.push(chart(forecast, width));
         lines.push("busiest minutes".to_owned());
         lines.extend(forecast.busiest.iter().map(|minute| {
             let time = clock_time(minute.at.as_millis());
             format!("  {time}: {about}{}", counted(minute.fires, "task"))
         }));
+    }
+    if forecast.fires > 0 {
         lines.push("busiest targets".to_owned());
         let targets = forecast.targets.iter();
         lines.extend(targets.map(|busy| format!("  {}: {about}{}", busy.target, thousands(busy.fires))));

@@ -110,14 +110,17 @@ const NAMESPACES: Table<NamespaceStatus> = Table {
         Column::text("most in flight", |space| optional(space.limits().callbacks_in_flight)),
     ],
     id: |space| space.name.clone(),
-    if_empty: "no namespace has a quota; set one with 'xcron namespace set NAME --pending 1000000', or see 'xcron namespace show-default'",
+    if_empty: "no namespace has a quota or a pending task; set a quota with 'xcron namespace set NAME --pending 1000000', or see 'xcron namespace show-default'",
 };
 
 pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::Result<()> {
     let client = api.sdk();
     match command {
         Command::List => {
-            let response = api.narrowed(client.list_namespaces()).raw().await?;
+            let response = api
+                .narrowed(client.list_namespaces().param("count", true))
+                .raw()
+                .await?;
             show.table(&rows(&response.body, "namespaces")?, &NAMESPACES)
         }
         Command::Show { name } => {

@@ -138,12 +138,12 @@ impl Client {
         self.scoped(Method::GET, "/v1/operations").node_local()
     }
 
-    /// Reads the progress of a bulk operation on the current node.
+    /// Reads the progress of a bulk operation.
     pub fn get_operation(&self, id: &str) -> Request<Operation> {
         self.operation(Method::GET, id)
     }
 
-    /// Cancels a bulk operation on the current node. Changes that were already made are not undone.
+    /// Cancels a bulk operation. Changes that were already made are not undone.
     pub fn cancel_operation(&self, id: &str) -> Request<Operation> {
         self.operation(Method::DELETE, id)
     }

@@ -19,6 +19,7 @@ mod names;
 mod node_log;
 mod nodes;
 mod observe;
+mod operations;
 mod problems;
 mod publish;
 mod readiness;
@@ -209,6 +210,11 @@ pub trait ClusterCalls: Send + Sync + 'static {
         Box::pin(std::future::ready(Vec::new()))
     }
 
+    /// Asks every other node for a bulk operation, and returns what those that have it report. Both are JSON.
+    fn find_operation_elsewhere(&self, _query: String) -> BoxFuture<'_, Vec<String>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
+
     /// Has every group verified once for this `run`, and returns the results so far.
     fn verify(&self, run: u64) -> BoxFuture<'_, verify::Verification>;
 
@@ -276,6 +282,10 @@ impl ClusterCalls for Cluster {
 
     fn search_other_audit_logs(&self, search: String) -> BoxFuture<'_, Vec<AuditReply>> {
         Box::pin(self.search_other_audit_logs(search))
+    }
+
+    fn find_operation_elsewhere(&self, query: String) -> BoxFuture<'_, Vec<String>> {
+        Box::pin(self.find_operation_elsewhere(query))
     }
 
     fn roster_findings(&self, status: &ClusterStatus) -> Vec<HealthFinding> {
@@ -425,6 +435,9 @@ impl Cluster {
             Ok(Request::Successes(targets)) => status::encode(&Answer::Successes(self.own_successes(targets))),
             Ok(Request::Audit(search)) => {
                 status::encode(&Answer::Audit(self.0.observing.own.search_audit_log(&search).await))
+            }
+            Ok(Request::Operation(query)) => {
+                status::encode(&Answer::Operation(self.0.observing.own.find_operation(&query)))
             }
             Ok(Request::Faults) => status::encode(&Answer::Faults(self.0.groups.faults())),
             Ok(Request::DirectoryAge) => status::encode(&Answer::DirectoryAge(self.0.directory_age.ms())),

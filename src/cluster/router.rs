@@ -19,6 +19,7 @@ mod handover;
 pub mod health;
 pub mod jobs;
 mod pages;
+mod pending;
 mod periods;
 mod quotas;
 mod read;
@@ -40,6 +41,7 @@ mod tests;
 
 use crate::peer::BoxFuture;
 use crate::router::details::DeletedAt;
+use xcron_core::forecast::exact::CountedMinutes;
 use xcron_core::intent::{Rejection, Request, Written};
 use xcron_core::quota::Exceeded;
 use xcron_core::reason::Reason;
@@ -59,6 +61,7 @@ pub use fires::{EndedFire, Fires};
 pub use flows::{Asked, FlowLedgers};
 pub use forecast::Outlook;
 pub use pages::{Cursor, Page, task_bytes};
+pub use pending::PendingTasks;
 pub use periods::answer_as_parent;
 pub use quotas::Quotas;
 pub use replica::{ReplicaParts, Replicas};
@@ -248,6 +251,14 @@ pub trait Tasks: Send + Sync + 'static {
 
     /// Pending tasks of a namespace with a quota, about a second ago.
     fn pending_of(&self, namespace: &str) -> Option<u64>;
+
+    /// Counts the pending tasks of one namespace, or of each.
+    fn count_pending(&self, _only: Option<Namespace>) -> BoxFuture<'_, CallResult<PendingTasks>> {
+        Box::pin(std::future::ready(Ok(PendingTasks::default())))
+    }
+
+    /// Counts every run of a few minutes, in one namespace or in all.
+    fn count_runs(&self, only: Option<Namespace>, span: CountedMinutes) -> BoxFuture<'_, Outlook>;
 
     /// The fires of the day that begins at `from_ms`.
     fn forecast(&self, from_ms: u64) -> BoxFuture<'_, Outlook>;

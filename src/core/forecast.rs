@@ -4,6 +4,8 @@
 //! due at the same instant, the lowest keys tell how many there are; and the tasks with the lowest keys are a fair sample of all.
 //! Used by `router/forecast.rs`, which reads the index.
 
+pub mod exact;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};

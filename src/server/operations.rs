@@ -1,12 +1,15 @@
 //! The bulk operations of this node: work that continues after its response.
 //!
-//! An operation exists only on the node that accepted it, and ends with that node's process. Its changes are not undone.
+//! An operation is kept only by the node that accepted it, and ends with that node's process. Its changes are not undone.
+//! Other nodes ask for it with a [`Lookup`].
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use uuid::Uuid;
 
@@ -17,9 +20,10 @@ use xcron_types::limits::{
     OPERATION_FILTER_BYTES, OPERATIONS_KEPT, OPERATIONS_KEPT_IN_ALL, OPERATIONS_RUNNING_IN_ALL_MAX,
 };
 use xcron_types::operations::{BulkAction, Operation, OperationError, OperationStatus};
+use xcron_types::tasks::Fired;
 
-/// The number of errors that an operation keeps.
-const ERRORS_SHOWN: usize = 10;
+/// The number of errors that an operation keeps, and of deleted tasks whose callback came first.
+const TASKS_SHOWN: usize = 10;
 
 /// The operations of this node.
 #[derive(Debug, Default)]
@@ -35,7 +39,33 @@ pub(crate) struct Job {
     weight: usize,
     progress: Mutex<Operation>,
     notes: Mutex<Vec<String>>,
+    /// Whether it has given up on a task after temporary failures.
+    has_given_up: AtomicBool,
     cancel: watch::Sender<bool>,
+}
+
+/// Asks a node for one of its operations. Sent between nodes as JSON.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Lookup {
+    pub(crate) id: String,
+    pub(crate) namespace: String,
+    pub(crate) cancels: bool,
+}
+
+/// The response to a [`Lookup`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Report {
+    pub(crate) operation: Operation,
+    /// Whether it has ended without reaching every task. Only then does its confirmation start it again.
+    pub(crate) is_interrupted: bool,
+}
+
+/// The result of [`Operations::begin`].
+#[derive(Debug)]
+pub(crate) enum Begun {
+    New(Arc<Job>),
+    /// An operation with that id is running or complete.
+    Already(Arc<Job>),
 }
 
 /// Too many operations are running.
@@ -52,7 +82,7 @@ pub(crate) enum TooMany {
 }
 
 impl Operations {
-    /// Enters a new operation. Old ones that have ended are forgotten.
+    /// Enters a new operation, in place of an interrupted one with that id. Old ones that have ended are forgotten.
     pub(crate) fn begin(
         &self,
         id: Uuid,
@@ -60,8 +90,12 @@ impl Operations {
         namespace: Namespace,
         filter: RawJson,
         started_ms: u64,
-    ) -> Result<Arc<Job>, TooMany> {
+    ) -> Result<Begun, TooMany> {
         let mut all = self.0.lock();
+        if let Some(earlier) = all.get(&id).filter(|earlier| !earlier.is_interrupted()) {
+            return Ok(Begun::Already(earlier.clone()));
+        }
+
         let running = || all.values().filter(|operation| operation.is_running());
         let own = running().filter(|operation| operation.namespace == namespace).count();
         if !has_room(own, running().count(), OPERATIONS_RUNNING_IN_ALL_MAX) {
@@ -79,17 +113,34 @@ impl Operations {
                 Timestamp::from_millis(started_ms),
             )),
             notes: Mutex::default(),
+            has_given_up: AtomicBool::new(false),
             cancel: watch::Sender::new(false),
         });
         all.insert(id, operation.clone());
         while let Some(surplus) = surplus(&all) {
             all.remove(&surplus);
         }
-        Ok(operation)
+        Ok(Begun::New(operation))
+    }
+
+    /// Reports an operation, and cancels it if the lookup says so.
+    pub(crate) fn report(&self, lookup: &Lookup) -> Option<Report> {
+        let namespace = Namespace::parse(&lookup.namespace).ok()?;
+        let job = self.get(Uuid::parse_str(&lookup.id).ok()?, &namespace)?;
+        if lookup.cancels {
+            job.cancel();
+        }
+
+        let mut operation = job.snapshot();
+        operation.notes = job.notes.lock().clone();
+        Some(Report {
+            operation,
+            is_interrupted: job.is_interrupted(),
+        })
     }
 
     /// An operation on the tasks of this namespace.
-    pub(crate) fn get(&self, id: Uuid, namespace: &Namespace) -> Option<Arc<Job>> {
+    fn get(&self, id: Uuid, namespace: &Namespace) -> Option<Arc<Job>> {
         self.0
             .lock()
             .get(&id)
@@ -130,11 +181,7 @@ impl Job {
         self.progress.lock().clone()
     }
 
-    /// What a bulk update has left out or removed so far.
-    pub(crate) fn notes(&self) -> Vec<String> {
-        self.notes.lock().clone()
-    }
-
+    /// Records what the operation has left out or removed so far.
     pub(crate) fn set_notes(&self, notes: Vec<String>) {
         *self.notes.lock() = notes;
     }
@@ -143,8 +190,16 @@ impl Job {
         self.progress.lock().status == OperationStatus::Running
     }
 
+    fn is_interrupted(&self) -> bool {
+        match self.progress.lock().status {
+            OperationStatus::Running => false,
+            OperationStatus::Done => self.has_given_up.load(Ordering::Relaxed),
+            _ => true,
+        }
+    }
+
     /// Requests that the operation ends.
-    pub(crate) fn cancel(&self) {
+    fn cancel(&self) {
         self.cancel.send_replace(true);
     }
 
@@ -160,10 +215,38 @@ impl Job {
         progress.done += done;
         for error in refused {
             progress.refused += 1;
-            if progress.errors.len() < ERRORS_SHOWN {
+            if progress.errors.len() < TASKS_SHOWN {
                 progress.errors.push(error);
             }
         }
+    }
+
+    pub(crate) fn add_unchanged(&self) {
+        let mut progress = self.progress.lock();
+        progress.done += 1;
+        progress.unchanged += 1;
+    }
+
+    /// Counts a deleted one-shot, unless its callback was certainly not sent.
+    pub(crate) fn add_fired(&self, id: &str, fired: Option<Fired>) {
+        if fired == Some(Fired::No) {
+            return;
+        }
+
+        let mut progress = self.progress.lock();
+        let tasks = progress.fired.get_or_insert_default();
+        if fired == Some(Fired::Yes) {
+            tasks.yes += 1;
+        } else {
+            tasks.maybe += 1;
+        }
+        if tasks.samples.len() < TASKS_SHOWN {
+            tasks.samples.push(id.to_owned());
+        }
+    }
+
+    pub(crate) fn note_giving_up(&self) {
+        self.has_given_up.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn end(&self, status: OperationStatus, reason: Option<String>, now_ms: u64) {
@@ -183,6 +266,27 @@ mod tests {
         Namespace::parse(text).expect("a name")
     }
 
+    fn new_job(begun: Begun) -> Arc<Job> {
+        match begun {
+            Begun::New(job) => job,
+            Begun::Already(job) => panic!("{job:?} exists"),
+        }
+    }
+
+    #[test]
+    fn an_operation_begins_again_only_if_it_was_interrupted() {
+        for (status, begins_again) in [
+            (OperationStatus::Running, false),
+            (OperationStatus::Done, false),
+            (OperationStatus::Failed, true),
+        ] {
+            let operations = Operations::default();
+            let begin = || operations.begin(Uuid::nil(), BulkAction::Run, name("a"), "{}".parse().expect("JSON"), 0);
+            new_job(begin().expect("none runs")).end(status, None, 0);
+            assert_eq!(matches!(begin(), Ok(Begun::New(_))), begins_again, "{status}");
+        }
+    }
+
     /// Begins an operation that is newer than all others.
     fn begin_in(operations: &Operations, namespace: &str, filter_bytes: usize) -> Result<Arc<Job>, TooMany> {
         let at_ms = operations
@@ -192,13 +296,15 @@ mod tests {
             .map(|old| old.started_ms + 1)
             .max()
             .unwrap_or(0);
-        operations.begin(
-            Uuid::from_u128(at_ms.into()),
-            BulkAction::Pause,
-            name(namespace),
-            "1".repeat(filter_bytes).parse().expect("a number"),
-            at_ms,
-        )
+        operations
+            .begin(
+                Uuid::from_u128(at_ms.into()),
+                BulkAction::Pause,
+                name(namespace),
+                "1".repeat(filter_bytes).parse().expect("a number"),
+                at_ms,
+            )
+            .map(new_job)
     }
 
     fn run(operations: &Operations, namespace: &str, filter_bytes: usize, count: usize) {
@@ -248,13 +354,15 @@ mod tests {
         let (operations, own) = (Operations::default(), Namespace::default());
         let begin = |number: u128| {
             let at_ms = u64::try_from(number).expect("small");
-            operations.begin(
-                Uuid::from_u128(number),
-                BulkAction::Pause,
-                Namespace::default(),
-                "{}".parse().expect("JSON"),
-                at_ms,
-            )
+            operations
+                .begin(
+                    Uuid::from_u128(number),
+                    BulkAction::Pause,
+                    Namespace::default(),
+                    "{}".parse().expect("JSON"),
+                    at_ms,
+                )
+                .map(new_job)
         };
         for number in 0..u128::try_from(OPERATIONS_KEPT).expect("small") + 2 {
             let operation = begin(number).expect("none runs");

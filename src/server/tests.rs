@@ -291,6 +291,14 @@ impl Tasks for FakeTasks {
         Some(3)
     }
 
+    fn count_runs(
+        &self,
+        _: Option<xcron_types::id::Namespace>,
+        _: xcron_core::forecast::exact::CountedMinutes,
+    ) -> BoxFuture<'_, Outlook> {
+        Box::pin(async { forecast::outlook() })
+    }
+
     fn forecast(&self, _: u64) -> BoxFuture<'_, Outlook> {
         Box::pin(async { forecast::outlook() })
     }

@@ -4,7 +4,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::common::MissingGroup;
-use crate::json::Timestamp;
+use crate::json::{Bounded, Timestamp};
+use crate::limits::FORECAST_SPAN_MINUTES_MAX;
 use crate::named_enum;
 
 /// The parameters of a forecast.
@@ -14,14 +15,20 @@ pub struct ForecastQuery {
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = true)]
     pub cached: Option<bool>,
+    /// Count only the minute that contains this time, up to seven days ahead. Every task is then counted, and none is sampled.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub at: Option<Timestamp>,
+    /// With `at`: the number of minutes to count. Defaults to 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub minutes: Option<Bounded<1, FORECAST_SPAN_MINUTES_MAX>>,
 }
 
-/// The number of runs in each minute of the next 24 hours.
+/// The number of runs in each minute of the next 24 hours, or of the requested minutes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Forecast {
     /// The start of the first minute. Runs that were due before the request are not counted.
     pub from: Timestamp,
-    /// Whether some of the counts are estimates.
+    /// Whether some of the counts are estimates. With `at`, that is because of a fixed delay, or because counting took too long.
     pub estimated: bool,
     /// The total number of runs.
     pub fires: u64,

@@ -75,6 +75,8 @@ pub const OPERATIONS_KEPT: usize = 100;
 /// The same for all namespaces together.
 pub const OPERATIONS_RUNNING_IN_ALL_MAX: usize = OPERATIONS_RUNNING_MAX * (FREE_PER_PLACE_HELD + 1);
 pub const OPERATIONS_KEPT_IN_ALL: usize = 1_000;
+/// Most tasks that a bulk request can name by their ids.
+pub const BULK_IDS_MAX: usize = 100;
 /// A kept operation counts once for each so many bytes of its filter.
 pub const OPERATION_FILTER_BYTES: usize = 16 << 10;
 /// How long a dry run confirms the real call, in milliseconds: one hour.
@@ -142,6 +144,9 @@ pub const IDLE_NAMESPACES_PER_ROUND: usize = 64;
 /// For the forecast of a namespace: the most keys that are read in a group, and the most pending tasks. The rest is estimated.
 pub const FORECAST_KEYS_MAX: usize = 4_096;
 pub const FORECAST_TASKS_MAX: u64 = 500;
+/// How far ahead the runs of a minute can be counted, in days, and how many minutes at once.
+pub const FORECAST_DAYS_MAX: u64 = 7;
+pub const FORECAST_SPAN_MINUTES_MAX: u64 = 15;
 /// Most forecasts that a node caches.
 pub const FORECASTS_KEPT: usize = 64;
 /// A node's copy of the directory is reported as out of date if its leader has not confirmed it for so long, in milliseconds.

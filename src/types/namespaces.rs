@@ -56,7 +56,7 @@ pub struct NamespaceStatus {
     /// The limits in effect: `quota`, with unset limits taken from the default quota.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub effective: Option<Quota>,
-    /// The number of pending tasks, about a second ago. Null unless a quota limits them.
+    /// The number of pending tasks, about a second ago. Null unless a quota limits them, or a list has `count`.
     pub pending: Option<u64>,
     /// Descriptions of the namespace's failing alert channels. The wording may change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -85,6 +85,9 @@ impl NamespaceStatus {
 pub struct NamespaceList {
     /// The namespaces, sorted by name.
     pub namespaces: Vec<NamespaceStatus>,
+    /// With `count`: `true` if a group did not respond, or not all namespaces with pending tasks fit into the list.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub more: bool,
 }
 
 /// The default quota.

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::json::{RawJson, Timestamp};
-use crate::limits::NOTE_CHARS_MAX;
+use crate::limits::{BULK_IDS_MAX, NOTE_CHARS_MAX};
 use crate::named_enum;
 use crate::problem::Code;
 use crate::tasks::Filter;
@@ -18,9 +18,14 @@ use crate::v1::TaskPatch;
 pub struct BulkRequest<F = Filter> {
     /// The tasks to act on. Empty strings and empty arrays are rejected, so that a forgotten value cannot select every task.
     pub filter: F,
+    /// Only the tasks with these ids, if they match `filter`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(length(min = 1, max = BULK_IDS_MAX))]
+    pub ids: Option<Vec<String>>,
     /// The action to apply to each task.
     pub action: BulkAction,
-    /// For `pause`: when the tasks resume automatically. By default they stay paused until they are resumed.
+    /// For `pause`: when the tasks resume automatically. By default they stay paused until they are resumed. A task that is
+    /// paused already keeps its own pause, unless that ends before this time.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<Timestamp>,
     /// For `pause` and `update`: the reason.
@@ -44,6 +49,7 @@ impl<F> BulkRequest<F> {
     pub fn new(filter: F, action: BulkAction) -> Self {
         Self {
             filter,
+            ids: None,
             action,
             until: None,
             note: None,
@@ -108,12 +114,18 @@ pub struct BulkPreview {
     pub action: BulkAction,
     /// The number of matching tasks. A lower bound if `more` is `true`.
     pub count: u64,
+    /// How many of those are already paused or resumed, as requested.
+    #[serde(default)]
+    pub unchanged: u64,
     /// Whether counting stopped early.
     pub more: bool,
     /// The ids of the first matching tasks.
     pub samples: Vec<String>,
     /// The token that starts the operation. It is valid for an hour.
     pub confirm: String,
+    /// The operation that was started from an earlier dry run with the same `Idempotency-Key`. Confirming again only returns it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub operation: Option<String>,
     /// Effects of a write that you may not expect, in sentences. Omitted if there are none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub notes: Vec<String>,
@@ -125,7 +137,9 @@ impl BulkPreview {
         Self {
             action,
             confirm,
+            operation: None,
             count: 0,
+            unchanged: 0,
             more: false,
             samples: Vec::new(),
             notes: Vec::new(),
@@ -133,7 +147,7 @@ impl BulkPreview {
     }
 }
 
-/// A bulk operation. It exists only on the node that accepted it, until that node stops.
+/// A bulk operation. Any node shows it, until the node that accepted it stops.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct Operation {
@@ -151,6 +165,12 @@ pub struct Operation {
     pub ended_at: Option<Timestamp>,
     /// The number of tasks for which the action succeeded.
     pub done: u64,
+    /// How many of those needed no change.
+    #[serde(default)]
+    pub unchanged: u64,
+    /// For `delete`: the deleted one-shots whose callback came first. Omitted if there are none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fired: Option<FiredTasks>,
     /// The number of tasks for which the action failed.
     pub refused: u64,
     /// The first 10 failures.
@@ -174,12 +194,31 @@ impl Operation {
             status: OperationStatus::Running,
             ended_at: None,
             done: 0,
+            unchanged: 0,
+            fired: None,
             refused: 0,
             errors: Vec::new(),
             reason: None,
             notes: Vec::new(),
         }
     }
+
+    /// The number of tasks that the operation has changed.
+    pub fn changed(&self) -> u64 {
+        self.done.saturating_sub(self.unchanged)
+    }
+}
+
+/// The one-shots that a bulk delete came too late for.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct FiredTasks {
+    /// The number of tasks whose callback had been sent.
+    pub yes: u64,
+    /// The number of tasks whose callback may have been sent.
+    pub maybe: u64,
+    /// The ids of the first 10 of both kinds.
+    pub samples: Vec<String>,
 }
 
 named_enum! {

@@ -138,7 +138,27 @@ pub(super) fn print_result(show: Show, operation: &Operation) -> anyhow::Result<
         0 => String::new(),
         refused => format!(", {} refused", thousands(refused)),
     };
-    Ok(print(&format!("{}: {done} done{refused}\n", operation.action))?)
+    let unchanged = match operation.unchanged {
+        0 => String::new(),
+        unchanged => format!(
+            " ({} changed, {} unchanged)",
+            thousands(operation.changed()),
+            thousands(unchanged)
+        ),
+    };
+    print(&format!("{}: {done} done{unchanged}{refused}\n", operation.action))?;
+
+    if let Some(fired) = &operation.fired {
+        let has_others = fired.yes + fired.maybe > fired.samples.len() as u64;
+        let others = if has_others { ", ..." } else { "" };
+        print(&format!(
+            "callbacks that came first: {} sent, {} perhaps sent ({}{others})\n",
+            thousands(fired.yes),
+            thousands(fired.maybe),
+            fired.samples.join(", ")
+        ))?;
+    }
+    Ok(())
 }
 
 pub(super) fn fail_if_unfinished(operation: &Operation) -> anyhow::Result<()> {

@@ -69,6 +69,11 @@ pub trait OwnActivity: Send + Sync + 'static {
         Box::pin(std::future::ready(String::new()))
     }
 
+    /// Looks up one of this node's bulk operations for another node. The query and its result are JSON.
+    fn find_operation(&self, _query: &str) -> Option<String> {
+        None
+    }
+
     /// The settings and keys that this node should share with the others.
     fn settings(&self) -> NodeSettings {
         NodeSettings::default()

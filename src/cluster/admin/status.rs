@@ -70,6 +70,8 @@ pub(super) enum Request {
     Successes(Successes),
     /// Search your audit log. The search is JSON.
     Audit(String),
+    /// Report a bulk operation of yours, and perhaps cancel it. The query is JSON.
+    Operation(String),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -131,6 +133,8 @@ pub(super) enum Answer {
     Successes(Successes),
     /// A page of the node's audit log, as JSON.
     Audit(String),
+    /// The bulk operation as JSON, if the node has it.
+    Operation(Option<String>),
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,6 +12,7 @@ use xcron_schedule::{Rhythm, Series};
 use xcron_storage::store::{Due, GroupStore, Scanned, StoreError};
 use xcron_types::id::TaskKey;
 
+pub(super) mod exact;
 mod held;
 mod namespace;
 mod recurring;

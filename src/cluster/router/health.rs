@@ -1,6 +1,6 @@
 //! The requests behind the health report: each group's leader says what work is unfinished there.
 
-mod namespaces;
+pub(super) mod namespaces;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

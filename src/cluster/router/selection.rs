@@ -70,12 +70,12 @@ fn facet_of(namespace: &str) -> Option<Facet> {
     (namespace != DEFAULT).then(|| Facet::Label(secondary_index::namespace(namespace)))
 }
 
-fn is_in(state: &TaskState, namespace: &str) -> bool {
+pub(super) fn is_in(state: &TaskState, namespace: &str) -> bool {
     state.life != Life::Deleted && state.extract.id.as_ref().map_or(DEFAULT, TaskId::namespace) == namespace
 }
 
 /// The keys of all tasks of the namespace in the group. `None` if there are more than `tasks_max`.
-fn namespace_keys_if_at_most(
+pub(super) fn namespace_keys_if_at_most(
     store: &GroupStore,
     namespace: &str,
     tasks_max: usize,

@@ -15,9 +15,10 @@ use crate::router::rpc::GroupRequest;
 use crate::router::selection::TaskPageQuery;
 use crate::router::{
     BackupCursor, BackupPage, CallResult, Consistency, Cursor, DueCursor, Failed, Failures, NotDone, Outlook, Page,
-    Tasks, Upcoming, calendars,
+    PendingTasks, Tasks, Upcoming, calendars,
 };
 use xcron_core::apply::View;
+use xcron_core::forecast::exact::CountedMinutes;
 use xcron_core::history::is_upgraded;
 use xcron_core::intent::{Intent, Request, Written};
 use xcron_core::reason::Reason;
@@ -245,6 +246,15 @@ impl Tasks for Router {
 
     fn pending_of(&self, namespace: &str) -> Option<u64> {
         self.0.replicas.quotas().pending(namespace)
+    }
+
+    fn count_pending(&self, only: Option<Namespace>) -> BoxFuture<'_, CallResult<PendingTasks>> {
+        Box::pin(self.count_pending(only.map(|name| name.to_string())))
+    }
+
+    fn count_runs(&self, only: Option<Namespace>, span: CountedMinutes) -> BoxFuture<'_, Outlook> {
+        let only = only.map(|name| name.to_string());
+        Box::pin(async move { self.outlook(self.count_span(only, span).await).await })
     }
 
     fn forecast(&self, from_ms: u64) -> BoxFuture<'_, Outlook> {

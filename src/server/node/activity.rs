@@ -4,11 +4,11 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 
-use crate::Audit;
 use crate::foresight::Foresight;
 use crate::node::metrics::AllMetrics;
 use crate::node::outdated_peers;
 use crate::node::shared::OwnSettings;
+use crate::{Audit, Operations};
 use tokio::sync::watch;
 use xcron_cluster::admin::{OwnActivity, SuspectTargets};
 use xcron_cluster::gossip::ClusterView;
@@ -48,6 +48,7 @@ pub(super) struct ActivitySources {
     pub(super) deliver: Arc<dyn Deliver>,
     pub(super) messenger: Arc<dyn Messenger>,
     pub(super) audit: Audit,
+    pub(super) operations: Arc<Operations>,
 }
 
 impl ActivitySources {
@@ -80,6 +81,11 @@ impl OwnActivity for ActivitySources {
             let page = self.audit.search(self.groups.node(), &search).await;
             serde_json::to_string(&page).expect("plain structs always encode")
         })
+    }
+
+    fn find_operation(&self, query: &str) -> Option<String> {
+        let report = self.operations.report(&serde_json::from_str(query).ok()?)?;
+        serde_json::to_string(&report).ok()
     }
 
     fn findings(&self) -> Vec<HealthFinding> {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tokio::task::JoinSet;
 
+use crate::Operations;
 use crate::config::Config;
 use crate::foresight::Foresight;
 use crate::node::activity::ActivitySources;
@@ -86,7 +87,7 @@ impl Node {
         watches.spawn(periods(&world, &groups, &router, &trusted_clock, &failure));
         let foresight = foresight(&config, &world, &groups, &mut watches);
         let known = (directory.as_ref(), space, dispatcher.clone(), foresight.clone());
-        let cluster = part_in_cluster(&config, &world, &groups, known, (routes, peers), &trusted_clock);
+        let (cluster, operations) = part_in_cluster(&config, &world, &groups, known, (routes, peers), &trusted_clock);
         let calls = (router.clone(), directory.as_ref(), cluster.clone());
         watches.spawn(keep_alerts(&world, &groups, &windows, calls, &trusted_clock, &failure));
         watches.extend(origins.map(|origins| origins.follow(cluster.clone())));
@@ -98,6 +99,7 @@ impl Node {
         watch_time(&mut loops, &groups, searches, &world, &trusted_clock, &failure);
         Ok(Self {
             foresight,
+            operations,
             config,
             channels: channel_parts(&world),
             test_calls: Arc::new(crate::TestCalls::new(world.deliver.clone())),
@@ -325,6 +327,7 @@ fn peers<P>(world: &World<P>) -> Option<(Arc<net::Local>, Peers)> {
     Some((local, calls))
 }
 
+/// Also returns the node's bulk operations, which other nodes may ask for.
 fn part_in_cluster<P>(
     config: &Config,
     world: &World<P>,
@@ -332,9 +335,10 @@ fn part_in_cluster<P>(
     (directory, space, dispatcher, foresight): (&DirectoryFollower, Space, Dispatcher, Arc<Foresight>),
     (routes, peers): (Routes, Option<Peers>),
     trusted_clock: &TrustedClock,
-) -> Cluster {
+) -> (Cluster, Arc<Operations>) {
     let memory = world.peers.as_ref().map(|peers| peers.memory.clone());
-    Cluster::new(admin::ClusterParts {
+    let operations = Arc::<Operations>::default();
+    let cluster = Cluster::new(admin::ClusterParts {
         observing: Arc::new(admin::Observing::new(ActivitySources {
             settings: OwnSettings::new(config, dispatcher.report_urls().secret.clone(), &world.header_keys),
             foresight,
@@ -349,6 +353,7 @@ fn part_in_cluster<P>(
             deliver: world.deliver.clone(),
             messenger: world.messenger.clone(),
             audit: world.audit.clone(),
+            operations: operations.clone(),
         })),
         remembered: Arc::new(move || memory.as_ref().map(Memory::addresses).unwrap_or_default()),
         foreign: world.peers.as_ref().and_then(|peers| peers.foreign.clone()),
@@ -368,7 +373,8 @@ fn part_in_cluster<P>(
         trusted_clock: trusted_clock.clone(),
         replace_after_ms: config.replace_after_secs * 1_000,
         stopping: Arc::default(),
-    })
+    });
+    (cluster, operations)
 }
 
 /// Starts the loops for the cluster: the first set answers peers and publishes facts; the second set moves groups towards the

@@ -317,7 +317,7 @@ async fn has_task(call: &ResourceRequest) -> Result<bool, ApiError> {
         flow: Some(call.name.clone()),
         ..Filter::default()
     };
-    let mut matching = Matching::new(call.caller.namespace.clone(), filter)?;
+    let mut matching = Matching::new(call.caller.namespace.clone(), filter, None)?;
     while let Some(tasks) = matching.next(&call.api).await? {
         if !tasks.is_empty() {
             return Ok(true);

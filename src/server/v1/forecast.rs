@@ -1,4 +1,4 @@
-//! `GET /v1/forecast`: the runs of the next 24 hours by minute, for the cluster or for one namespace.
+//! `GET /v1/forecast`: the runs of the next 24 hours by minute, or an exact count of a few minutes, for the cluster or for one namespace.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -16,15 +16,17 @@ use crate::{ApiState, Shared};
 use xcron_cluster::router;
 use xcron_core::flow::parts_of;
 use xcron_core::forecast::FORECAST_MINUTES;
+use xcron_core::forecast::exact::CountedMinutes;
 use xcron_fire::dispatch::Dispatcher;
 use xcron_runtime::recent::Recent;
 use xcron_types::forecast::Burst;
 use xcron_types::forecast::{BusyMinute, Forecast, ForecastQuery, TargetForecast};
 use xcron_types::id::Namespace;
 use xcron_types::json::Timestamp;
-use xcron_types::limits::FORECASTS_KEPT;
+use xcron_types::limits::{FORECAST_DAYS_MAX, FORECASTS_KEPT};
 
 const MINUTE_MS: u64 = 60_000;
+const DAY_MS: u64 = 24 * 60 * MINUTE_MS;
 /// Minutes that are named as the busiest.
 const BUSIEST_MAX: usize = 10;
 /// A forecast is cached so many times as long as it took to make, within the following bounds.
@@ -40,7 +42,8 @@ pub(super) fn routes() -> Routes {
 static FORECAST: Operation = Operation {
     id: "forecast",
     summary: "Forecast the next 24 hours",
-    description: "Counts the runs of each minute, in total and for the busiest targets, and says when their bursts will end.",
+    description: "Counts the runs of each minute, in total and for the busiest targets, and says when their bursts will end. \
+                  Large numbers of tasks are sampled. For the exact count of a minute, pass `at`.",
     problems: &[READS],
     ..Operation::get("/v1/forecast")
 };
@@ -92,7 +95,20 @@ async fn forecast(
     only: Option<Namespace>,
     QueryFirst(query): QueryFirst<ForecastQuery>,
 ) -> Result<Json<Forecast>, ApiError> {
-    let (cache, fresh) = (api.forecast.of(only.as_ref()), Recent::default());
+    let cache = api.forecast.of(only.as_ref());
+    let out_of_time = || timed_out(timeout, "could not count the runs", "retry");
+
+    if let Some(span) = requested_span(&query, api.clock.wall_ms())? {
+        let counting = async {
+            let _turn = cache.turn.lock().await;
+            api.tasks.count_runs(only, span).await
+        };
+        let outlook = within(timeout, counting).await.ok_or_else(out_of_time)?;
+        let minute_count = u16::try_from(span.end_ms / MINUTE_MS - span.from_ms / MINUTE_MS).unwrap_or(0);
+        return Ok(Json(response(span.from_ms, minute_count, &outlook, Vec::new())));
+    }
+
+    let fresh = Recent::default();
     let recent = if query.cached == Some(true) {
         &cache.recent
     } else {
@@ -103,8 +119,31 @@ async fn forecast(
         Box::pin(count(&api, only)).await
     };
     let counted = within(timeout, recent.get(api.clock.as_ref(), counting)).await;
-    let (from_ms, outlook, bursts) =
-        &*counted.ok_or_else(|| timed_out(timeout, "could not count the runs", "retry"))?;
+    let (from_ms, outlook, bursts) = &*counted.ok_or_else(out_of_time)?;
+    Ok(Json(response(*from_ms, FORECAST_MINUTES, outlook, bursts.clone())))
+}
+
+/// The part of the requested minutes that has not passed. `None` if the request is for the next 24 hours.
+fn requested_span(query: &ForecastQuery, now_ms: u64) -> Result<Option<CountedMinutes>, ApiError> {
+    let Some(at) = query.at else {
+        if query.minutes.is_some() {
+            return Err(ApiError::malformed("`minutes` requires `at`"));
+        }
+        return Ok(None);
+    };
+
+    let begin_ms = at.as_millis() / MINUTE_MS * MINUTE_MS;
+    let end_ms = begin_ms + query.minutes.map_or(1, |minutes| minutes.0) * MINUTE_MS;
+    if end_ms <= now_ms || begin_ms > now_ms + FORECAST_DAYS_MAX * DAY_MS {
+        let message = format!("`at` must be in the next {FORECAST_DAYS_MAX} days");
+        return Err(ApiError::malformed(message));
+    }
+
+    let from_ms = begin_ms.max(now_ms);
+    Ok(Some(CountedMinutes { from_ms, end_ms }))
+}
+
+fn response(from_ms: u64, minute_count: u16, outlook: &router::Outlook, bursts: Vec<Burst>) -> Forecast {
     let start = |minute: u16| Timestamp::from_millis((from_ms / MINUTE_MS + u64::from(minute)) * MINUTE_MS);
     let minutes = &outlook.forecast.minutes;
     let mut busiest: Vec<_> = minutes
@@ -123,18 +162,18 @@ async fn forecast(
         namespace: parts_of(key).0.to_owned(),
         target: parts_of(key).1.to_owned(),
         fires: target.fires(),
-        minutes: all_minutes(&target.minutes),
+        minutes: all_minutes(&target.minutes, minute_count),
     });
-    Ok(Json(Forecast {
+    Forecast {
         from: start(0),
         estimated: outlook.forecast.is_estimate,
         fires: minutes.values().sum(),
-        minutes: all_minutes(minutes),
+        minutes: all_minutes(minutes, minute_count),
         busiest: busiest.collect(),
         targets: targets.collect(),
-        bursts: bursts.clone(),
+        bursts,
         incomplete: incomplete(&outlook.missing),
-    }))
+    }
 }
 
 /// The forecast from now on, and how long it may be cached.
@@ -158,9 +197,9 @@ async fn count(api: &ApiState, only: Option<Namespace>) -> (Counted, Duration) {
     )
 }
 
-fn all_minutes(found: &BTreeMap<u16, u64>) -> Vec<u64> {
+fn all_minutes(found: &BTreeMap<u16, u64>, minute_count: u16) -> Vec<u64> {
     let fires = |minute| found.get(&minute).copied().unwrap_or(0);
-    (0..FORECAST_MINUTES).map(fires).collect()
+    (0..minute_count).map(fires).collect()
 }
 
 #[cfg(test)]

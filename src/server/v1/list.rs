@@ -38,8 +38,8 @@ pub(super) use matching::Matching;
 
 /// After this time a page is sent with the tasks that it has. Few tasks may match, or some groups may not respond.
 const PAGE_TIME: Duration = Duration::from_secs(1);
-/// Up to this many recurring tasks are sorted in memory without a look at the due index.
-const FEW_RECURRING_TASKS: usize = 1_000;
+/// Up to this many tasks of an index are sorted in memory without a look at the due index.
+const FEW_INDEXED_TASKS: usize = 1_000;
 
 pub(super) fn routes() -> Routes {
     Routes::default().route(&LIST, list).merge(count::routes())
@@ -167,19 +167,17 @@ async fn find(api: &ApiState, filter: &Filter, from: Position, page_size: usize)
         Position::Stored(from) => stored(api, filter, from, page_size).await,
         Position::Created(from) => sorted::by_creation(api, filter, from, page_size).await,
         Position::Name(name, key) => sorted::by_name(api, filter, (name, key), page_size).await,
-        Position::Due(from) if filter.is_periodic == Some(true) => {
-            Ok(recurring_by_due(api, filter, from, page_size).await)
-        }
+        Position::Due(from) if filter.index().is_some() => Ok(indexed_by_due(api, filter, from, page_size).await),
         Position::Due(from) => Ok(due(api, filter, from, page_size).await),
     }
 }
 
-/// In the due index, a few recurring tasks can lie among millions of one-shots and retries. Reading all recurring tasks
-/// and sorting them is then much cheaper.
-async fn recurring_by_due(api: &ApiState, filter: &Filter, from: DueCursor, page_size: usize) -> StoredPage {
-    // Only the first page tries this, so that paging through many recurring tasks pays for the failed try once.
+/// In the due index, the few tasks that are recurring or have a label can lie among millions of others. Reading them
+/// from their own index and sorting them is then much cheaper.
+async fn indexed_by_due(api: &ApiState, filter: &Filter, from: DueCursor, page_size: usize) -> StoredPage {
+    // Only the first page tries this, so that paging through many tasks pays for the failed try once.
     if filter.first() == Position::Due(from) {
-        let sorting = sorted::by_start(api, filter, from, page_size, FEW_RECURRING_TASKS);
+        let sorting = sorted::by_start(api, filter, from, page_size, FEW_INDEXED_TASKS);
         if let Some(Ok(page)) = within(Some(PAGE_TIME), sorting).await {
             return page;
         }
@@ -359,6 +357,11 @@ impl Filter {
                     .iter()
                     .any(|own| own.to_lowercase().contains(text))
             })
+    }
+
+    /// Whether a list shows the task. One by due time omits the tasks that have no place in that order, such as paused ones.
+    fn lists(&self, view: &TaskView) -> bool {
+        self.matches(view) && (self.order != ListOrder::Due || self.position_in_due_order(view).is_some())
     }
 
     /// A filter on `timers-HASH` includes the flows of its handlers.

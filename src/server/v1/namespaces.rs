@@ -15,6 +15,7 @@ use crate::v1::channels::redacted_for;
 use crate::v1::directory::{edit_for, edit_result, known, newest};
 use crate::v1::merge_patch::{self, MergePatch};
 use crate::{ApiState, Shared};
+use xcron_cluster::router::PendingTasks;
 use xcron_core::directory::{Directory, Edit};
 use xcron_core::features::alerts::rows::Delivery;
 use xcron_core::features::calendars::expiry_warning;
@@ -56,17 +57,54 @@ static LIST: Operation = Operation {
     ..Operation::get("/v1/namespaces")
 };
 
+#[derive(Clone, Copy, Deserialize, JsonSchema)]
+struct ListQuery {
+    /// Count the pending tasks now, and also list the namespaces that only have such tasks. Defaults to `false`.
+    #[schemars(example = true)]
+    count: Option<bool>,
+}
+
 async fn list(
     State(api): Shared,
     visibility: UrlVisibility,
     only: Option<Namespace>,
+    Query(query): Query<ListQuery>,
 ) -> Result<Json<NamespaceList>, ApiError> {
     let directory = known(&api)?;
-    if let Some(only) = only {
-        let namespaces = vec![status(&api, &directory, only.as_str(), visibility).await];
-        return Ok(Json(NamespaceList { namespaces }));
+    let is_counted = query.count == Some(true);
+    let mut pending = PendingTasks::default();
+    if is_counted {
+        // Without a group, the counts are unknown, but the quotas can still be shown.
+        pending = api.tasks.count_pending(only.clone()).await.unwrap_or_default();
     }
+
+    let mut namespaces = match only {
+        Some(only) => vec![status(&api, &directory, only.as_str(), visibility).await],
+        None => notable_namespaces(&api, &directory, visibility, &pending).await,
+    };
+    for namespace in &mut namespaces {
+        let count = pending.by_namespace.get(&namespace.name).copied();
+        namespace.pending = count.or(pending.is_complete.then_some(0)).or(namespace.pending);
+    }
+
+    let more = is_counted && !pending.is_complete;
+    Ok(Json(NamespaceList { namespaces, more }))
+}
+
+/// The namespaces that have a quota, a problem or `pending` tasks.
+async fn notable_namespaces(
+    api: &ApiState,
+    directory: &Directory,
+    visibility: UrlVisibility,
+    pending: &PendingTasks,
+) -> Vec<NamespaceStatus> {
     let with_quotas = directory.with_quotas();
+    let with_tasks = pending.by_namespace.iter().filter(|(_, count)| **count > 0);
+    let always_listed: BTreeSet<&str> = with_tasks
+        .map(|(name, _)| name.as_str())
+        .chain(with_quotas.iter().map(|name| name.as_str()))
+        .collect();
+
     let with_rules = directory
         .rules
         .keys()
@@ -75,11 +113,12 @@ async fn list(
     let blocked = api.foresight.problems();
     let names: BTreeSet<&str> = with_rules
         .chain(blocked.iter().map(|(name, _)| name.as_str()))
-        .chain(with_quotas.iter().map(|name| name.as_str()))
+        .chain(always_listed.iter().copied())
         .collect();
-    let mut namespaces = join_all(names.into_iter().map(|name| status(&api, &directory, name, visibility))).await;
-    namespaces.retain(|namespace| with_quotas.contains(&namespace.name) || !namespace.problems.is_empty());
-    Ok(Json(NamespaceList { namespaces }))
+
+    let mut namespaces = join_all(names.into_iter().map(|name| status(api, directory, name, visibility))).await;
+    namespaces.retain(|namespace| always_listed.contains(namespace.name.as_str()) || !namespace.problems.is_empty());
+    namespaces
 }
 
 static GET: Operation = Operation {

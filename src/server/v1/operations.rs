@@ -1,12 +1,10 @@
-//! `/v1/operations`: lists, gets and cancels the bulk operations of this node.
-
-use std::sync::Arc;
+//! `/v1/operations`: lists the bulk operations of this node, and gets and cancels those of any node.
 
 use axum::extract::State;
 use uuid::Uuid;
 
 use crate::http::{Accepted, ApiError, Json, Operation, Path, PathParameter, Routes};
-use crate::operations::Job;
+use crate::operations::{Lookup, Report};
 use crate::{ApiState, Shared};
 use xcron_types::id::Namespace;
 use xcron_types::operations::{self, OperationList};
@@ -45,10 +43,8 @@ static GET: Operation = Operation {
 };
 
 async fn get(State(api): Shared, id: IdInPath, namespace: Namespace) -> Result<Json<operations::Operation>, ApiError> {
-    let job = find(&api, id, &namespace)?;
-    let mut operation = job.snapshot();
-    operation.notes = job.notes();
-    Ok(Json(operation))
+    let report = find(&api, lookup(id, &namespace)?).await.ok_or_else(not_found)?;
+    Ok(Json(report.operation))
 }
 
 static CANCEL: Operation = Operation {
@@ -64,9 +60,10 @@ async fn cancel(
     id: IdInPath,
     namespace: Namespace,
 ) -> Result<Accepted<operations::Operation>, ApiError> {
-    let job = find(&api, id, &namespace)?;
-    job.cancel();
-    Ok(Accepted(job.snapshot()))
+    let mut lookup = lookup(id, &namespace)?;
+    lookup.cancels = true;
+    let report = find(&api, lookup).await.ok_or_else(not_found)?;
+    Ok(Accepted(report.operation))
 }
 
 /// An invalid id is reported as not found.
@@ -83,12 +80,51 @@ impl PathParameter for OperationId {
     }
 }
 
-fn find(api: &ApiState, id: IdInPath, namespace: &Namespace) -> Result<Arc<Job>, ApiError> {
-    let job = id.ok().and_then(|Path(id)| api.operations.get(id.0, namespace));
-    job.ok_or_else(not_found)
+fn lookup(id: IdInPath, namespace: &Namespace) -> Result<Lookup, ApiError> {
+    let Path(OperationId(id)) = id.map_err(|_| not_found())?;
+    Ok(lookup_of(id, namespace))
+}
+
+fn lookup_of(id: Uuid, namespace: &Namespace) -> Lookup {
+    Lookup {
+        id: id.to_string(),
+        namespace: namespace.to_string(),
+        cancels: false,
+    }
+}
+
+/// Finds an operation on any node. An interrupted one may have been started again on another, so the latest counts.
+async fn find(api: &ApiState, lookup: Lookup) -> Option<Report> {
+    let own = api.operations.report(&lookup);
+    if own.as_ref().is_some_and(|own| !own.is_interrupted) {
+        return own;
+    }
+
+    let query = serde_json::to_string(&lookup).expect("plain structs always encode");
+    let replies = api.cluster.find_operation_elsewhere(query).await;
+    let others = replies
+        .iter()
+        .filter_map(|json| serde_json::from_str::<Report>(json).ok());
+    others
+        .chain(own)
+        .max_by_key(|report| (!report.is_interrupted, report.operation.started_at))
+}
+
+/// The operation with this id, if it is running or complete on any node.
+pub(super) async fn find_uninterrupted(
+    api: &ApiState,
+    id: Uuid,
+    namespace: &Namespace,
+) -> Option<operations::Operation> {
+    let report = find(api, lookup_of(id, namespace)).await?;
+    if report.is_interrupted {
+        None
+    } else {
+        Some(report.operation)
+    }
 }
 
 fn not_found() -> ApiError {
-    let message = "operation not found; an operation exists only on the node that accepted it, until that node stops";
+    let message = "operation not found; only the node that accepted it keeps it, and that node may have stopped";
     ApiError::new(Code::OperationNotFound, message)
 }

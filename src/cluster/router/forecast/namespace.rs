@@ -7,6 +7,7 @@ use crate::router::forecast::held::stand_in_timer;
 use crate::router::forecast::recurring::recurring_keys_if_few;
 use crate::router::forecast::{SCAN_ROWS, forecast_from_timers};
 use crate::router::refusal::Refusal;
+use crate::router::scan;
 use xcron_core::apply::{DueEntry, View, timers_of};
 use xcron_core::forecast::{DayCount, Forecast};
 use xcron_core::secondary_index::{self, Facet, id_text};
@@ -108,7 +109,7 @@ pub(in crate::router) async fn count_of(
 }
 
 /// Forecasts a large namespace's day. Counts the runs of its recurring tasks exactly, and estimates those of its
-/// one-shot tasks from a sample. `pending_tasks` is the number of tasks of both kinds.
+/// one-shot tasks from a sample, unless few are due that day. `pending_tasks` is the number of tasks of both kinds.
 async fn count_recurring_and_sample_rest(
     store: &GroupStore,
     namespace: &str,
@@ -116,6 +117,12 @@ async fn count_recurring_and_sample_rest(
     recurring_keys: &BTreeSet<TaskKey>,
     pending_tasks: u64,
 ) -> Result<Forecast, Refusal> {
+    if let Some(mut keys) = keys_of_day_if_few(store, from_ms)? {
+        keys.extend(recurring_keys);
+        let tasks = TaskTimers::read_all(store, namespace, from_ms, &keys).await?;
+        return forecast_from_timers(store, from_ms, &tasks.timers).await;
+    }
+
     let recurring = TaskTimers::read_all(store, namespace, from_ms, recurring_keys).await?;
     let total_one_shots = pending_tasks.saturating_sub(recurring.task_count);
 
@@ -127,6 +134,16 @@ async fn count_recurring_and_sample_rest(
     let recurring_runs = forecast_from_timers(store, from_ms, &recurring.timers).await?;
     forecast.add(recurring_runs);
     Ok(forecast)
+}
+
+/// Returns the tasks of all namespaces that have a timer in the day from `from_ms`, or `None` if there are many.
+fn keys_of_day_if_few(store: &GroupStore, from_ms: u64) -> Result<Option<BTreeSet<TaskKey>>, Refusal> {
+    let day = DayCount::new(from_ms);
+    let page = scan::due_index(store, day.next(), day.end_ms(), ROWS_PER_PAGE)?;
+    if page.next.is_some() {
+        return Ok(None);
+    }
+    Ok(Some(page.rows.into_iter().map(|(_, key, _)| key).collect()))
 }
 
 /// Forecasts a namespace's day from a sample of its tasks. If the sample does not cover all its `pending_tasks`, scales

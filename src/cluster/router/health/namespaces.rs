@@ -28,7 +28,7 @@ impl NamespaceSizes {
         only_namespace: Option<&str>,
         tasks_max: usize,
     ) -> Result<Self, StoreError> {
-        let names = list_namespaces(store, only_namespace)?;
+        let names = list_namespaces(store, only_namespace, NAMESPACES_MAX)?;
         let mut candidates = Vec::new();
         for name in &names {
             tokio::task::yield_now().await;
@@ -93,7 +93,7 @@ pub(super) fn namespaces_with_pending_tasks(
     only_namespace: Option<&str>,
 ) -> Result<BTreeSet<String>, StoreError> {
     let mut with_tasks = BTreeSet::new();
-    for name in list_namespaces(store, only_namespace)? {
+    for name in list_namespaces(store, only_namespace, NAMESPACES_MAX)? {
         if store.facet_count(Facet::pending(&name))?.tasks > 0 {
             with_tasks.insert(name);
         }
@@ -101,10 +101,14 @@ pub(super) fn namespaces_with_pending_tasks(
     Ok(with_tasks)
 }
 
-/// Lists `only_namespace`, or else the default one and those in the group's index of task ids, up to `NAMESPACES_MAX` names.
+/// Lists `only_namespace`, or else the default one and those in the group's index of task ids, up to `names_max` names.
 ///
 /// The index has sorted entries of the form `namespace/id`, so reading one entry per namespace is enough.
-fn list_namespaces(store: &GroupStore, only_namespace: Option<&str>) -> Result<Vec<String>, StoreError> {
+pub(in crate::router) fn list_namespaces(
+    store: &GroupStore,
+    only_namespace: Option<&str>,
+    names_max: usize,
+) -> Result<Vec<String>, StoreError> {
     if let Some(name) = only_namespace {
         return Ok(vec![name.to_owned()]);
     }
@@ -113,7 +117,7 @@ fn list_namespaces(store: &GroupStore, only_namespace: Option<&str>) -> Result<V
     let mut names = vec![DEFAULT.to_owned()];
     let mut from = Vec::new();
 
-    while names.len() < NAMESPACES_MAX {
+    while names.len() < names_max {
         let Some(entry) = seek_id(store, &from)? else {
             break;
         };

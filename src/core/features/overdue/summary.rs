@@ -46,22 +46,25 @@ pub struct WorkSummary(BTreeMap<(String, FindingKind, TaskSort), Bucket>);
 #[derive(Clone, Debug, Default)]
 struct Bucket {
     listed: Vec<HealthFinding>,
-    /// The runs and periods of the tasks that are not in `listed`, counted by target and alert rules.
+    /// The runs and periods of the tasks that are not in `listed`, counted by target and alert rules, and for one-shots by cause.
     summaries: Vec<HealthFinding>,
 }
 
 impl Bucket {
     /// The index in `summaries` of the summary for tasks like that of `finding`. `None` if a new summary is needed.
     fn summary_index(&self, finding: &HealthFinding) -> Option<usize> {
-        let is_alike =
-            |summary: &HealthFinding| summary.target == finding.target && summary.alert_rules == finding.alert_rules;
+        let is_alike = |summary: &HealthFinding| {
+            // One-shots fail in large numbers, so each of their causes needs its own count.
+            let has_same_cause = summary.cause == finding.cause && summary.reason == finding.reason;
+            has_same_target_and_rules(summary, finding) && (finding.recurring || has_same_cause)
+        };
         let shared = (self.summaries.len() > SUMMARIES_MAX).then_some(SUMMARIES_MAX);
         self.summaries.iter().position(is_alike).or(shared)
     }
 
     /// Counts `finding` in a summary of similar tasks, instead of listing its task by name.
     ///
-    /// Each combination of target and alert rules gets a summary, up to a limit. One catch-all summary takes the rest.
+    /// Each kind of task gets a summary, up to a limit. One catch-all summary takes the rest.
     fn add_to_summary(&mut self, finding: HealthFinding) {
         let index = match self.summary_index(&finding) {
             Some(index) => index,
@@ -73,7 +76,9 @@ impl Bucket {
         summary.at_least |= finding.at_least;
         summary.has_deadline |= finding.has_deadline;
         summary.at_most_once |= finding.at_most_once;
-        summary.reason = summary.reason.take().or(finding.reason);
+        if finding.recurring {
+            summary.reason = summary.reason.take().or(finding.reason);
+        }
         if finding.cause.as_deref() == Some(gone::CAUSE) {
             summary.cause = finding.cause;
         }
@@ -98,6 +103,10 @@ impl Bucket {
         if !is_catch_all {
             summary.target.clone_from(&finding.target);
         }
+        if !is_catch_all && !finding.recurring {
+            summary.cause.clone_from(&finding.cause);
+            summary.reason.clone_from(&finding.reason);
+        }
         // These two keep the summary in its bucket when the reports of several groups are merged.
         summary.recurring = finding.recurring;
         summary.periods.extend(finding.periods.first().cloned());
@@ -108,7 +117,13 @@ impl Bucket {
 
     /// Subtracts the runs of `finding` from the summary that would count them, if that summary exists.
     fn subtract_from_summary(&mut self, finding: &HealthFinding) {
-        if let Some(index) = self.summary_index(finding) {
+        // The task may have had another cause when it was counted.
+        let mut summaries = self.summaries.iter();
+        let similar = summaries.position(|summary| summary.count > 0 && has_same_target_and_rules(summary, finding));
+        let own = self
+            .summary_index(finding)
+            .filter(|index| self.summaries[*index].count > 0);
+        if let Some(index) = own.or(similar) {
             let summary = &mut self.summaries[index];
             summary.count = summary.count.saturating_sub(finding.count);
         }
@@ -203,6 +218,10 @@ impl Bucket {
     }
 }
 
+fn has_same_target_and_rules(summary: &HealthFinding, finding: &HealthFinding) -> bool {
+    summary.target == finding.target && summary.alert_rules == finding.alert_rules
+}
+
 /// Sorts the newest troubles of recurring tasks first. One-shots have no `began_at`, so their oldest work is first.
 fn listing_sort_key(finding: &HealthFinding) -> (Reverse<Option<Timestamp>>, Option<Timestamp>, Option<&str>) {
     (Reverse(finding.began_at), finding.since, finding.task.as_deref())
@@ -265,13 +284,18 @@ impl WorkSummary {
                     TaskSort::Recurring if *kind != FindingKind::Task => " that recur",
                     TaskSort::Recurring | TaskSort::OneShot => "",
                 };
-                // Name the target only if it is needed to tell several summaries apart.
+                // Name the target and the cause only if they are needed to tell several summaries apart.
                 let place = match &summary.target {
                     Some(target) if summaries.len() > 1 => format!(" at {target}"),
                     _ => String::new(),
                 };
+                let shares_target = summaries.iter().filter(|other| other.target == summary.target).count() > 1;
+                let cause = match summary.reason.as_ref().or(summary.cause.as_ref()) {
+                    Some(cause) if shares_target && !summary.recurring => format!(" ({cause})"),
+                    _ => String::new(),
+                };
                 let at_least = if summary.at_least { "at least " } else { "" };
-                finding.message = format!("{heading}{which}{place}: {at_least}{}", summary.count);
+                finding.message = format!("{heading}{which}{place}{cause}: {at_least}{}", summary.count);
                 finding.command = Some(namespace_command(namespace, subcommand));
                 findings.push(finding);
             }

@@ -183,3 +183,21 @@ fn the_bytes_of_a_report_and_its_marks_are_frozen() {
         expected
     );
 }
+
+#[test]
+fn a_summary_counts_timers_by_their_last_error() {
+    let mut summary = WorkSummary::default();
+    for number in 0..300 {
+        let mut finding = HealthFinding::new(FindingKind::OpenFailures, Some("shop"), "");
+        finding.task = Some(format!("t{number}"));
+        finding.count = 1;
+        finding.reason = Some(["http_404", "http_503"][number % 2].to_owned());
+        summary.add(finding);
+    }
+
+    let findings = summary.findings(None);
+    let not_found = findings
+        .iter()
+        .filter(|finding| finding.reason.as_deref() == Some("http_404"));
+    assert_eq!(not_found.map(|finding| finding.count).sum::<u64>(), 150);
+}

@@ -12,7 +12,7 @@ use xcron_core::task::TaskView;
 use xcron_types::common::MissingGroup;
 use xcron_types::id::{GroupId, Namespace};
 use xcron_types::limits::SORTED_TASKS_MAX;
-use xcron_types::tasks::{CountQuery, Filter as FilterParameters, ListOrder};
+use xcron_types::tasks::{CountQuery, Filter as FilterParameters};
 use xcron_types::v1::TaskCounts;
 
 /// The number of tasks that a count reads if the request has no `limit`: as many as a sorted list may have.
@@ -45,7 +45,7 @@ async fn count(
     let mut counts = TaskCounts::default();
     let count_task = |view: TaskView| {
         // The scan has applied the filter already. But a list by due time also omits tasks, such as paused ones.
-        if would_be_listed(&filter, &view) {
+        if filter.lists(&view) {
             counts.total += 1;
             *counts.health.entry(view.state.health().to_string()).or_default() += 1;
         }
@@ -66,10 +66,4 @@ async fn count(
 fn requested_read_max(query: CountQuery) -> Option<usize> {
     let limit = query.limit?;
     usize::try_from(limit.0).ok()
-}
-
-/// Whether a list would show a task that matches its `filter`. A list by due time omits the tasks that have no place in
-/// that order, such as paused or finished ones.
-fn would_be_listed(filter: &Filter, view: &TaskView) -> bool {
-    filter.order != ListOrder::Due || filter.position_in_due_order(view).is_some()
 }
