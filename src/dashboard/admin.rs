@@ -103,6 +103,8 @@ async fn create_token(visit: &Visit) -> Result<String, PageError> {
 struct Namespaces<'a> {
     v: &'a Visit,
     list: Vec<NamespaceStatus>,
+    /// Whether counts or rows may be missing.
+    is_partial: bool,
     /// The default quota for namespaces. `None` if the visitor's token is limited to one namespace.
     default: Option<Quota>,
     form: Form,
@@ -131,7 +133,7 @@ async fn edited_quota(visit: &Visit) -> Result<Option<Quota>, PageError> {
 /// Shows the namespaces and their quotas. A visitor who is limited to one namespace does not see the cluster's default
 /// quota, and the page is then titled "Quota".
 pub(crate) async fn namespaces(visit: Arc<Visit>) -> PageResult {
-    let list = visit.api.list_namespaces().await?.namespaces;
+    let list = visit.api.list_namespaces().param("count", true).await?;
     let (title, default_quota) = if visit.has_cluster_wide_access() {
         (visit.t("Namespaces"), Some(visit.api.get_default_quota().await?.quota))
     } else {
@@ -144,7 +146,8 @@ pub(crate) async fn namespaces(visit: Arc<Visit>) -> PageResult {
     let page = Namespaces {
         form,
         v: &visit,
-        list,
+        list: list.namespaces,
+        is_partial: list.more,
         default: default_quota,
     };
     Ok(visit.show(title, &page))

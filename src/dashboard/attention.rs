@@ -35,6 +35,26 @@ impl<'r> RootCause<'r> {
     }
 }
 
+/// The runs of the findings that have no row of their own.
+#[derive(Clone, Copy, Default)]
+struct OmittedRuns {
+    count: u64,
+    is_lower_bound: bool,
+}
+
+impl OmittedRuns {
+    fn of(findings: &[&HealthFinding]) -> Self {
+        Self {
+            count: findings.iter().map(|finding| finding.count).sum(),
+            is_lower_bound: findings.iter().any(|finding| finding.at_least),
+        }
+    }
+
+    fn text(self) -> String {
+        grouped(self.count) + if self.is_lower_bound { "+" } else { "" }
+    }
+}
+
 /// What the overview suggests doing about a finding.
 struct Suggestion {
     label: Phrase<'static>,
@@ -64,11 +84,14 @@ pub(crate) fn overview_rows(visit: &Visit, report: &HealthReport, recent_runs: &
     for group in group_similar_findings(report) {
         let row_count = group.len().min(rows_max(group[0]));
         let (shown, hidden) = group.split_at(row_count);
-        let hidden_run_count = hidden.iter().map(|finding| finding.count).sum();
 
         for (index, finding) in shown.iter().enumerate() {
             let is_last = index + 1 == row_count;
-            let omitted_runs = if is_last { hidden_run_count } else { 0 };
+            let omitted_runs = if is_last {
+                OmittedRuns::of(hidden)
+            } else {
+                OmittedRuns::default()
+            };
             rows.push(build_row(visit, finding, omitted_runs, recent_runs));
         }
     }
@@ -85,7 +108,7 @@ fn group_similar_findings(report: &HealthReport) -> impl Iterator<Item = Vec<&He
         }
 
         let is_one_shot = !finding.recurring;
-        let cause = if is_one_shot { root_cause(report, finding) } else { None };
+        let cause = if is_one_shot { root_cause(finding) } else { None };
         let key = (is_one_shot, finding.kind, &finding.namespace, cause);
         groups.entry(key).or_default().push(finding);
     }
@@ -116,42 +139,27 @@ fn repeats_open_failure(report: &HealthReport, finding: &HealthFinding) -> bool 
     })
 }
 
-/// Returns the root cause under which a finding about one-shot tasks is grouped.
-///
-/// The report lists only some tasks individually, and sums up the rest in findings without a `task`. Such a summary
-/// takes the most common root cause of the similar tasks that are listed. Returns `None` if there are no such tasks.
-fn root_cause<'r>(report: &'r HealthReport, finding: &'r HealthFinding) -> Option<RootCause<'r>> {
-    let is_summary = finding.task.is_none();
-    if !is_summary {
-        return Some(RootCause::of(finding));
-    }
-
-    let mut task_counts = BTreeMap::<_, usize>::new();
-    for other in &report.findings {
-        let is_listed_one_shot = other.task.is_some() && !other.recurring;
-        let is_similar = other.kind == finding.kind && other.namespace == finding.namespace;
-        // `reason` is the last attempt's error, such as `http_503`. A summary without one matches any error.
-        let has_matching_error = finding.reason.is_none() || other.reason == finding.reason;
-        if is_listed_one_shot && is_similar && has_matching_error {
-            *task_counts.entry(RootCause::of(other)).or_default() += 1;
-        }
-    }
-
-    let (most_common, _) = task_counts.into_iter().max_by_key(|(_, count)| *count)?;
-    Some(most_common)
+/// Returns the root cause under which a finding about one-shot tasks is grouped. A finding without a `task` sums up the
+/// tasks with that cause that the report does not list.
+fn root_cause(finding: &HealthFinding) -> Option<RootCause<'_>> {
+    let is_about_runs = matches!(
+        finding.kind,
+        FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::Retrying
+    );
+    (is_about_runs || finding.task.is_some()).then(|| RootCause::of(finding))
 }
 
 /// Builds the overview's row for one finding of the health report.
 ///
 /// The overview has no room for every finding. If similar ones are omitted after this row, `omitted_runs` counts their
 /// runs, and the row's text ends like "(and 12 more of other tasks)".
-fn build_row(visit: &Visit, finding: &HealthFinding, omitted_runs: u64, recent_runs: &[Run]) -> ProblemRow {
+fn build_row(visit: &Visit, finding: &HealthFinding, omitted_runs: OmittedRuns, recent_runs: &[Run]) -> ProblemRow {
     let mut text = description(visit, finding, omitted_runs);
     if let Some(namespace) = other_namespace(visit, finding) {
         text = visit.t("Namespace {}: {}").with(namespace).with(&text).into();
     }
 
-    let covers_several_tasks = omitted_runs > 0;
+    let covers_several_tasks = omitted_runs.count > 0 || finding.task.is_none();
     let suggestion = suggest_remedy(visit, finding, covers_several_tasks);
 
     let mut row = ProblemRow::new(severity(finding), text, suggestion.label, suggestion.remedy);
@@ -229,7 +237,7 @@ fn severity(finding: &HealthFinding) -> Severity {
 
 /// Describes a finding in the visitor's language and time zone. `omitted_runs` counts the runs of further tasks that
 /// have no row of their own in the overview, so that the text can mention them.
-fn description(visit: &Visit, finding: &HealthFinding, omitted_runs: u64) -> String {
+fn description(visit: &Visit, finding: &HealthFinding, omitted_runs: OmittedRuns) -> String {
     // The name of the affected channel, calendar or flow.
     let name = finding.name.as_deref().unwrap_or_default();
 
@@ -397,7 +405,11 @@ fn cause_text(visit: &Visit, finding: &HealthFinding) -> String {
 
 /// Describes a task's overdue, failed or retrying runs in the visitor's language. `omitted_runs` counts the runs of
 /// further tasks that have no row of their own, so that the text can mention them.
-fn describe_unfinished_runs(visit: &Visit, finding: &HealthFinding, omitted_runs: u64) -> String {
+fn describe_unfinished_runs(visit: &Visit, finding: &HealthFinding, omitted_runs: OmittedRuns) -> String {
+    if finding.task.is_none() && !finding.recurring {
+        return describe_unlisted_runs(visit, finding, omitted_runs);
+    }
+
     // Prefer the name that an application has given the task, if any, to its id.
     let task = finding.name.as_ref().or(finding.task.as_ref());
     let (Some(task), Some(oldest_due_at)) = (task, finding.since) else {
@@ -428,12 +440,30 @@ fn describe_unfinished_runs(visit: &Visit, finding: &HealthFinding, omitted_runs
             .with(task),
     };
     let sentence = sentence.with(cause_text(visit, finding));
-    if omitted_runs == 0 {
+    if omitted_runs.count == 0 {
         return sentence.into();
     }
 
     let summary = visit.t("{} (and {} more of other tasks)");
-    summary.with(sentence).with(grouped(omitted_runs)).into()
+    summary.with(sentence).with(omitted_runs.text()).into()
+}
+
+/// Describes the runs of one-shot tasks with a cause of which the report lists no example.
+fn describe_unlisted_runs(visit: &Visit, summary: &HealthFinding, mut runs: OmittedRuns) -> String {
+    runs.count += summary.count;
+    runs.is_lower_bound |= summary.at_least;
+
+    let cause = if summary.cause.is_some() {
+        cause_text(visit, summary)
+    } else {
+        visit.t("Various causes").into()
+    };
+    let text = match summary.kind {
+        FindingKind::Retrying => visit.t("Further runs that are being retried: {} ({})"),
+        FindingKind::Overdue => visit.t("Further overdue runs: {} ({})"),
+        _ => visit.t("Further failed runs: {} ({})"),
+    };
+    text.with(runs.text()).with(cause).into()
 }
 
 /// Joins the labels of a finding's periods with commas. Adds an ellipsis if the finding counts more than it lists.

@@ -114,6 +114,11 @@ impl Chart {
         share(3, 4 * self.slots as u64)
     }
 
+    /// The width of a bar's link, which fills its column so that a low bar is easy to hit.
+    fn slot_width(&self) -> String {
+        share(1, self.slots as u64)
+    }
+
     /// The colour class, top y coordinate and height of each non-empty segment of the bar.
     fn rectangles(&self, bar: &Bar) -> Vec<(&'static str, u64, u64)> {
         let mut rectangles = Vec::new();

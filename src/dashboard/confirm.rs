@@ -155,6 +155,12 @@ async fn confirm_task_action<'a>(
         _ => None,
     };
 
+    // The hidden input `fire_id` carries either a run id or a period.
+    let mut fields = vec![("do", action), ("fire_id", run_or_period)];
+    if task.definition.schedule.is_recurring() {
+        fields.push(("recurring", "true"));
+    }
+
     Ok(Question {
         v: visit,
         body,
@@ -166,8 +172,7 @@ async fn confirm_task_action<'a>(
         is_destructive: matches!(action, "delete" | "cancel-run"),
         submit_url: visit.task_url(id),
         run: manual_run,
-        // The hidden input `fire_id` carries either a run id or a period.
-        fields: vec![("do", action), ("fire_id", run_or_period)],
+        fields,
         next_page: page_after_action(visit, action, &task),
     })
 }

@@ -16,16 +16,16 @@ use crate::list::{self, List};
 use crate::visit::{PageResult, Visit};
 use xcron_types::failures::OmissionCause;
 use xcron_types::fires::{FailedFilter, FailedFire, FireInProgress, FireRef, RedriveRequest, RefusedFire};
+use xcron_types::limits::REDRIVES_MAX;
 use xcron_types::query;
 use xcron_types::runs::{Run, RunFilter};
 use xcron_types::task::Verdict;
 use xcron_types::tokens::Scope;
 use xcron_types::v1::{Outcome, RetryingRun, Trigger};
 
-/// Maximum number of failed runs that a page fetches. It displays up to `GROUPS_SHOWN` groups of `ROWS_SHOWN` rows.
+/// Maximum number of failed runs that a page fetches. Each has a checkbox, and groups after the first `GROUPS_SHOWN` are folded.
 pub(crate) const READ_MAX: usize = 500;
 pub(crate) const GROUPS_SHOWN: usize = 6;
-pub(crate) const ROWS_SHOWN: usize = 10;
 
 #[derive(Default)]
 pub(crate) struct Failures {
@@ -212,14 +212,20 @@ pub(crate) async fn retry(visit: Arc<Visit>) -> PageResult {
     }
 
     // "Redrive" is the API's word for retrying a failed run.
-    let response = visit
-        .with_idempotency_key(visit.api.redrive(&request_for_runs(&selected)))
-        .await?;
+    let mut sent = 0;
+    let mut refused = 0;
+    for runs in selected.chunks(REDRIVES_MAX) {
+        let response = visit
+            .with_idempotency_key(visit.api.redrive(&request_for_runs(runs)))
+            .await?;
+        sent += response.redriven;
+        refused += response.refused.len();
+    }
 
     // Return to the first page of the list, which reports how many retries were started and how many were refused.
     let path = visit.here_without(&["page_token"]);
-    let path = with_parameter(&path, "sent", &response.redriven.to_string());
-    let path = with_parameter(&path, "refused", &response.refused.len().to_string());
+    let path = with_parameter(&path, "sent", &sent.to_string());
+    let path = with_parameter(&path, "refused", &refused.to_string());
     Ok(redirect(&path))
 }
 

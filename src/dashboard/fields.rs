@@ -33,6 +33,11 @@ impl Fields {
         self.get(name) == value
     }
 
+    /// Whether any of the fields with this name has the value.
+    pub(crate) fn has(&self, name: &str, value: &str) -> bool {
+        self.all(name).any(|own| own == value)
+    }
+
     pub(crate) fn number(&self, name: &str) -> Option<u32> {
         self.get(name).parse().ok()
     }
@@ -90,6 +95,19 @@ pub(crate) fn encode(pairs: &[(&str, &str)]) -> String {
 pub(crate) fn with_parameter(path: &str, name: &str, value: &str) -> String {
     let separator = if path.contains('?') { '&' } else { '?' };
     format!("{path}{separator}{name}={}", encoded(value))
+}
+
+/// Removes a parameter from a path's query string.
+pub(crate) fn without_parameter(path: &str, name: &str) -> String {
+    let (path, query) = path.split_once('?').unwrap_or((path, ""));
+    let is_kept = |pair: &&str| !pair.is_empty() && pair.split('=').next() != Some(name);
+    let kept: Vec<&str> = query.split('&').filter(is_kept).collect();
+
+    if kept.is_empty() {
+        path.to_owned()
+    } else {
+        format!("{path}?{}", kept.join("&"))
+    }
 }
 
 /// Escapes a part of a path or a query string.

@@ -1,129 +1,174 @@
-//! `/forecast`: a bar chart of the runs due in the next 24 hours, and the busiest targets in a selected interval. The
-//! overview loads its chart from here separately, so that it need not wait for the forecast.
+//! `/forecast`: a bar chart of the runs due in the next 24 hours, and the exact count of any minute in the next seven days.
+//! The overview loads its chart from here separately, so that it need not wait for the forecast.
 
-use std::cmp::Reverse;
-use std::ops::Range;
 use std::sync::Arc;
 
 use askama::Template;
 
+use crate::arg::Arg;
 use crate::charts::{Bar, Chart};
+use crate::error::PageError;
+use crate::fields::with_parameter;
 use crate::format::{filter_of, grouped};
 use crate::host::ACCEPTS_RECENT;
 use crate::visit::{PageResult, Visit};
-use xcron_types::forecast::{Forecast, TargetForecast};
-use xcron_types::instant::instant_ms;
+use xcron_client::Request;
+use xcron_types::forecast::Forecast;
 use xcron_types::json::Timestamp;
+use xcron_types::limits::{FORECAST_DAYS_MAX, FORECAST_SPAN_MINUTES_MAX as BAR_MINUTES};
 
 const MINUTE_MS: u64 = 60_000;
-/// The length of the time interval that one bar covers.
-const BAR_MS: u64 = 15 * MINUTE_MS;
-const BARS: u64 = 96;
+const BAR_MS: u64 = BAR_MINUTES * MINUTE_MS;
 
 #[derive(Template)]
 #[template(path = "forecast.html")]
 struct ForecastPage<'a> {
     v: &'a Visit,
-    forecast: Forecast,
-    /// The selected time range in Unix milliseconds: that of the clicked bar, or else all 24 hours.
-    chosen: Range<u64>,
+    /// The next 24 hours, which may be estimated from a sample.
+    day: Forecast,
+    /// The count of the minute or the bar that the visitor has selected.
+    selected: Option<Forecast>,
 }
 
-/// Shows the runs that are due in the next 24 hours. The parameter `at` selects one bar of the chart; without it, the
-/// whole day is selected.
+/// The parameter `at` selects a minute, and `minutes` widens that to a bar of the chart.
 pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
     visit.require_identity()?;
 
     // `cached` accepts a forecast that is up to two minutes old, which is good enough for the chart.
-    let mut request = visit.api.forecast().param("cached", true);
+    let mut day = request_in_scope(&visit).param("cached", true);
     if visit.is_refresh {
-        request = request.header("cache-control", ACCEPTS_RECENT);
+        day = day.header("cache-control", ACCEPTS_RECENT);
     }
-    // Without a namespace, the API counts the whole cluster.
-    if !visit.fields.is("scope", "cluster") {
-        request = request.param("namespace", visit.namespace());
-    }
-    let forecast = request.await?;
 
-    let forecast_start_ms = forecast.from.as_millis();
-    let selected_span_ms = match instant_ms(visit.fields.get("at")) {
-        Some(bar_start_ms) => bar_start_ms..bar_start_ms + BAR_MS,
-        None => forecast_start_ms..forecast_start_ms + BARS * BAR_MS,
-    };
-
-    let page = ForecastPage {
+    let mut page = ForecastPage {
         v: &visit,
-        forecast,
-        chosen: selected_span_ms,
+        day: day.await?,
+        selected: None,
     };
+    match count_selected(&visit).await {
+        Ok(selected) => page.selected = selected,
+        Err(error) => visit.set_page_error(error),
+    }
+
     // This page has no navigation entry of its own, so highlight that of the overview.
     let overview_section = "/";
-    Ok(visit.show_in_section(overview_section, visit.t("Next 24 hours"), &page))
+    Ok(visit.show_in_section(overview_section, visit.t("Forecast"), &page))
 }
 
-/// Selects the run counts within `span_ms` from `minutes`, which has one count per minute of the forecast.
-fn counts_in_span<'m>(
-    forecast: &Forecast,
-    minutes: &'m [u64],
-    span_ms: &Range<u64>,
-) -> impl Iterator<Item = &'m u64> + Clone + use<'m> {
-    let at = |ms: u64| usize::try_from(ms.saturating_sub(forecast.from.as_millis()) / MINUTE_MS).unwrap_or(usize::MAX);
-    minutes.iter().take(at(span_ms.end)).skip(at(span_ms.start))
+/// Without a namespace, the API counts the whole cluster.
+fn request_in_scope(visit: &Visit) -> Request<Forecast> {
+    if visit.fields.is("scope", "cluster") {
+        visit.api.forecast()
+    } else {
+        visit.api.forecast().param("namespace", visit.namespace())
+    }
+}
+
+async fn count_selected(visit: &Visit) -> Result<Option<Forecast>, PageError> {
+    let Some(at) = visit.instant("at")? else {
+        return Ok(None);
+    };
+    let minutes = visit.fields.number("minutes").map_or(1, u64::from);
+
+    let now_ms = visit.server.now_ms();
+    let begin_ms = at.as_millis() / MINUTE_MS * MINUTE_MS;
+    if begin_ms + minutes * MINUTE_MS <= now_ms || begin_ms > now_ms + FORECAST_DAYS_MAX * 24 * 60 * MINUTE_MS {
+        let advice = visit.t("Choose a time in the next {} days.").with(FORECAST_DAYS_MAX);
+        return Err(PageError::bad_request(advice));
+    }
+
+    let request = request_in_scope(visit).param("at", at).param("minutes", minutes);
+    Ok(Some(request.await?))
+}
+
+/// Formats one of the forecast's counts. Every count on the page goes through here, so that none looks exact if it is not.
+fn figure(forecast: &Forecast, count: impl Arg<u64>) -> String {
+    let about = if forecast.estimated { "≈ " } else { "" };
+    let at_least = if forecast.incomplete.is_empty() { "" } else { "+" };
+    format!("{about}{}{at_least}", grouped(count.value()))
+}
+
+/// The start of each of the forecast's minutes, with its number of runs.
+fn minutes_of(forecast: &Forecast) -> impl Iterator<Item = (Timestamp, u64)> {
+    let starts_ms = (0..).map(|index| forecast.from.as_millis() + index * MINUTE_MS);
+    starts_ms
+        .map(Timestamp::from_millis)
+        .zip(forecast.minutes.iter().copied())
+}
+
+fn end_of(forecast: &Forecast) -> Timestamp {
+    Timestamp::from_millis(forecast.from.as_millis() + forecast.minutes.len() as u64 * MINUTE_MS)
 }
 
 impl ForecastPage<'_> {
-    /// Builds the forecast chart. A bar's height is its busiest minute, so that a burst stands out from a steady load.
-    /// Bars start on the quarter hour, so their links stay the same between page loads.
-    fn chart(&self) -> Chart {
-        let first_ms = self.forecast.from.as_millis() / BAR_MS * BAR_MS;
-        let bars = (0..BARS).map(|index| self.bar(first_ms + index * BAR_MS));
-        Chart::new(self.v, bars.collect())
+    /// The forecast whose minutes and targets are listed.
+    fn listed(&self) -> &Forecast {
+        self.selected.as_ref().unwrap_or(&self.day)
     }
 
-    /// Builds the bar for the quarter of an hour that begins at `start_ms`. Its height is the number of runs in its
-    /// busiest minute, and the selected bar has another colour.
-    fn bar(&self, start_ms: u64) -> Bar {
-        let visit = self.v;
-        let at = Timestamp::from_millis(start_ms);
-        let span_ms = start_ms..start_ms + BAR_MS;
-
-        let runs_per_minute = counts_in_span(&self.forecast, &self.forecast.minutes, &span_ms);
-        let peak = runs_per_minute.clone().copied().max().unwrap_or(0);
-        let total: u64 = runs_per_minute.sum();
-
-        let is_selected = self.chosen == span_ms;
-        // "warn" only highlights the bar, and does not mean that anything is wrong.
-        let colour_class = if is_selected { "warn" } else { "busy" };
-        let title = visit.t("{}: {} runs in 15 minutes");
-        Bar {
-            at,
-            parts: vec![(colour_class, peak)],
-            title: title.with(visit.times.absolute(at)).with(grouped(total)).into(),
-            link: self.link_to_bar(start_ms),
+    /// The selected minutes that have runs, or else the day's busiest.
+    fn listed_minutes(&self) -> Vec<(Timestamp, u64)> {
+        match &self.selected {
+            Some(selected) if selected.minutes.len() == 1 => Vec::new(),
+            Some(selected) => minutes_of(selected).filter(|(_, runs)| *runs > 0).collect(),
+            None => self
+                .day
+                .busiest
+                .iter()
+                .map(|minute| (minute.at, minute.fires))
+                .collect(),
         }
     }
 
-    /// The link that selects the bar in which `at_ms` lies.
-    fn link_to_bar(&self, at_ms: u64) -> String {
-        let bar_start = Timestamp::from_millis(at_ms / BAR_MS * BAR_MS);
-        self.v.here_with("at", bar_start, &[])
+    /// The runs of the targets that have no row.
+    fn runs_of_other_targets(&self) -> u64 {
+        let listed = self.listed();
+        listed
+            .fires
+            .saturating_sub(listed.targets.iter().map(|target| target.fires).sum())
     }
 
-    fn span(&self) -> (Timestamp, Timestamp) {
-        [self.chosen.start, self.chosen.end].map(Timestamp::from_millis).into()
+    /// Bars start on the quarter hour, so their links stay the same between page loads. The first and the last may
+    /// therefore be partial.
+    fn chart(&self) -> Chart {
+        let minutes: Vec<_> = minutes_of(&self.day).collect();
+        let bars = minutes.chunk_by(|(left, _), (right, _)| left.as_millis() / BAR_MS == right.as_millis() / BAR_MS);
+        Chart::new(self.v, bars.map(|minutes| self.bar(minutes)).collect())
     }
 
-    /// The targets that have runs in the selected time range, each with its run count, busiest first.
-    fn busiest(&self) -> Vec<(&TargetForecast, u64)> {
-        let targets = self.forecast.targets.iter();
-        let counted = targets.map(|target| {
-            (
-                target,
-                counts_in_span(&self.forecast, &target.minutes, &self.chosen).sum(),
-            )
-        });
-        let mut busiest: Vec<(_, u64)> = counted.filter(|(_, fires)| *fires > 0).collect();
-        busiest.sort_by_key(|(_, fires)| Reverse(*fires));
-        busiest
+    /// A bar's height is its busiest minute, so that a burst stands out from a steady load.
+    fn bar(&self, minutes: &[(Timestamp, u64)]) -> Bar {
+        let visit = self.v;
+        let first_minute = minutes[0].0;
+        let at = Timestamp::from_millis(first_minute.as_millis() / BAR_MS * BAR_MS);
+        let peak = minutes.iter().map(|(_, runs)| *runs).max().unwrap_or(0);
+        let total: u64 = minutes.iter().map(|(_, runs)| *runs).sum();
+
+        let is_selected = (self.selected.as_ref())
+            .is_some_and(|selected| selected.from.as_millis() / BAR_MS * BAR_MS == at.as_millis());
+        // "warn" only highlights the bar, and does not mean that anything is wrong.
+        let colour_class = if is_selected { "warn" } else { "busy" };
+        let title = visit
+            .t("{}: {} runs in {} minutes")
+            .with(visit.times.absolute(first_minute))
+            .with(figure(&self.day, total))
+            .with(minutes.len());
+        Bar {
+            at,
+            parts: vec![(colour_class, peak)],
+            title: title.into(),
+            link: with_parameter(&self.link_to_minute(at), "minutes", &BAR_MINUTES.to_string()),
+        }
+    }
+
+    fn link_to_minute(&self, at: impl Arg<Timestamp>) -> String {
+        self.v.here_with("at", at.value(), &["minutes"])
+    }
+
+    /// The value of the input for a minute, in the visitor's time zone.
+    fn selected_minute(&self) -> String {
+        let at = self.v.instant("at").ok().flatten();
+        at.map(|at| self.v.times.zoned(at).strftime("%Y-%m-%dT%H:%M").to_string())
+            .unwrap_or_default()
     }
 }

@@ -83,7 +83,6 @@ mod run_times;
 mod runs;
 mod saved;
 mod search;
-mod selection;
 mod status;
 mod target;
 mod task;
@@ -128,10 +127,10 @@ fn pages(server_for: ServerForRequest) -> Router {
             with_form(alerts::forms::channel, alerts::forms::save_channel),
         )
         .route("/alerts/rule", with_form(alerts::forms::rule, alerts::forms::save_rule))
-        .route("/tasks", with_form(tasks::page, bulk::submit))
+        .route("/tasks", get_page(tasks::page))
         .route("/tasks/{id}", with_form(task::page, task::act))
         .route("/tasks/{id}/edit", with_form(edit::page, edit::submit))
-        .route("/selection", with_form(selection::page, selection::submit))
+        .route("/selection", with_form(bulk::review, bulk::submit))
         .route("/operations/{id}", with_form(bulk::progress, bulk::cancel))
         .route("/new", with_form(create::page, create::submit))
         .route("/failed", with_form(failed::page, failed::retry))

@@ -45,12 +45,23 @@ impl<T> List<T> {
         self.next_page_token.is_none() && self.incomplete.is_empty()
     }
 
-    fn append<P: Page<Item = T>>(&mut self, page: P, shrink: fn(T) -> T) {
-        for missing in page.incomplete() {
+    /// Appends the list that follows this one.
+    pub(crate) fn extend(&mut self, next: Self) {
+        self.add_missing(&next.incomplete);
+        self.next_page_token = next.next_page_token;
+        self.entries.extend(next.entries);
+    }
+
+    pub(crate) fn add_missing(&mut self, groups: &[MissingGroup]) {
+        for missing in groups {
             if self.incomplete.iter().all(|known| known.group != missing.group) {
                 self.incomplete.push(missing.clone());
             }
         }
+    }
+
+    fn append<P: Page<Item = T>>(&mut self, page: P, shrink: fn(T) -> T) {
+        self.add_missing(page.incomplete());
         self.next_page_token = page.next_page_token().map(str::to_owned);
         self.entries.extend(page.into_items().into_iter().map(shrink));
     }

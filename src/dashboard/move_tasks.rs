@@ -1,13 +1,14 @@
-//! `/flows/move`: moves all tasks from one URL prefix to another, after a review.
+//! `/flows/move`: moves tasks from one URL prefix to another, after a review. It keeps the filters of the list that has led here.
 
 use std::sync::Arc;
 
 use askama::Template;
 
+use crate::bulk;
 use crate::format::grouped;
+use crate::tasks::FILTERS;
 use crate::visit::{PageResult, Visit};
 use xcron_types::operations::{BulkPreview, BulkRequest, BulkUpdate};
-use xcron_types::tasks::Filter;
 use xcron_types::tokens::Scope;
 
 #[derive(Template)]
@@ -34,12 +35,10 @@ pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
     update.from = Some(visit.fields.get("from").to_owned());
     update.to = Some(visit.fields.get("to").to_owned());
     update.send_secrets = Some(visit.fields.is("send_secrets", "true"));
-    let mut bulk = BulkRequest::update(Filter::default(), update);
+    let bulk = BulkRequest::update(bulk::filter_of_list(&visit)?, update);
 
-    if let Some(confirm) = visit.fields.given("confirm") {
-        bulk.confirm = Some(confirm.to_owned());
-        let operation = visit.in_namespace(visit.api.bulk(&bulk)).await?;
-        return Ok(visit.redirect_to(format!("/operations/{}", operation.id)));
+    if visit.fields.given("confirm").is_some() {
+        return bulk::start(&visit, bulk).await;
     }
 
     let review = Some(visit.in_namespace(visit.api.bulk_preview(&bulk)).await?);

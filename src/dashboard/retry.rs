@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use askama::Template;
+use axum::response::Response;
 
 use crate::error::PageError;
 use crate::format::grouped;
@@ -69,6 +70,21 @@ impl Tally {
             samples: Vec::new(),
             next_page_token: visit.fields.given("page_token").map(str::to_owned),
         }
+    }
+
+    /// The totals, as [`Self::from_hidden_fields`] reads them.
+    fn fields(&self) -> [(&'static str, u64); 9] {
+        [
+            ("waiting", self.previously_waiting),
+            ("failed", self.previously_failed),
+            ("in_doubt", self.in_doubt),
+            ("grace", self.past_grace),
+            ("paused", self.paused),
+            ("before_since", self.failed_before_range),
+            ("not_retryable", self.not_retryable),
+            ("unconfirmed", self.refused_or_unconfirmed),
+            ("unread", self.unreadable_groups),
+        ]
     }
 
     fn total(&self) -> u64 {
@@ -145,6 +161,9 @@ fn request_from_filters(visit: &Visit) -> Result<RetryRunsRequest, PageError> {
 /// Previews a bulk retry: shows which runs match the visitor's filters, without retrying them.
 pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
     visit.require_identity()?;
+    if visit.fields.given("finished").is_some() {
+        return Ok(show_progress(&visit, Tally::from_hidden_fields(&visit)));
+    }
 
     let mut page = Preview {
         v: &visit,
@@ -181,10 +200,15 @@ pub(crate) async fn submit(visit: Arc<Visit>) -> PageResult {
     // After an error the page keeps the totals and the position, so that the visitor can continue.
     if let Err(error) = tally.advance(&visit, request).await {
         visit.set_page_error(error);
+    } else if tally.next_page_token.is_none() {
+        // The result has a URL of its own, because a reload of the form would find nothing left to retry, and report 0.
+        let totals = tally.fields().map(|(name, count)| format!("{name}={count}")).join("&");
+        let filters = visit.fields.query(&["label", "target"]);
+        return Ok(visit.redirect_to(format!("/retry?finished=true&{totals}&{filters}")));
     }
-    Ok(visit.show_in_section(
-        "/runs",
-        visit.t("Retry unfinished runs"),
-        &Progress { v: &visit, tally },
-    ))
+    Ok(show_progress(&visit, tally))
+}
+
+fn show_progress(visit: &Visit, tally: Tally) -> Response {
+    visit.show_in_section("/runs", visit.t("Retry unfinished runs"), &Progress { v: visit, tally })
 }

@@ -7,7 +7,7 @@ use futures_util::future::join5;
 
 use crate::charts::Chart;
 use crate::error::PageError;
-use crate::failed::{Failures, GROUPS_SHOWN, READ_MAX, ROWS_SHOWN};
+use crate::failed::{Failures, GROUPS_SHOWN, READ_MAX};
 use crate::format::{excerpt, grouped, percent};
 use crate::list::{self, List};
 use crate::run_list;

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use askama::Template;
-use futures_util::future::{join, join_all, join3};
+use futures_util::future::{join_all, join3};
 
 use crate::error::PageError;
-use crate::fields::encoded;
+use crate::fields::{encode, encoded};
 use crate::format::title_of;
 use crate::frame::redirect;
 use crate::list::{List, add_distinct};
@@ -23,13 +23,14 @@ const ROWS: usize = 10;
 /// find a transactional timer (a one-shot stored in the user's own database transaction) by its key, which is the
 /// task's name. This finds parts of keys, and stored timers that lack the key's label.
 ///
-/// Names have no index, but the first three filters do, so a stuck timer is found even among millions. The last filter
-/// covers healthy timers too, and scans only until the list request reaches its time limit.
-const TIMER_SUBSETS: [(&str, &str); 4] = [
-    ("health", "retrying"),
-    ("failed", "true"),
-    ("status", "paused"),
-    ("id_prefix", "timer-"),
+/// Names have no index, but the first three filters do, so a stuck timer is found even among millions. The last two
+/// cover the healthy transactional timers and all timers, and scan only until the list request reaches its time limit.
+const TIMER_SUBSETS: [&[(&str, &str)]; 5] = [
+    &[("health", "retrying")],
+    &[("failed", "true")],
+    &[("status", "paused")],
+    &[("id_prefix", "timer-")],
+    &[],
 ];
 
 #[derive(Template)]
@@ -40,6 +41,9 @@ struct Search<'a> {
     schedules: List<TaskInfo>,
     timers: List<TaskInfo>,
     all_timers: String,
+    /// The links that continue the searches of ids and names. `None` if a search has reached every task.
+    further_schedules: Option<String>,
+    further_timers: Option<String>,
 }
 
 /// The results of searching the tasks for a text in several ways. A timer may be found in more than one way.
@@ -67,11 +71,10 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
         return Ok(redirect(&visit.task_list_url("label", label)));
     }
 
-    let (is_exact_id, matches) = join(is_task_id(&visit, text), find_matches(&visit, text)).await;
-    if may_redirect && is_exact_id {
+    if may_redirect && is_task_id(&visit, text).await {
         return Ok(redirect(&visit.task_url(text)));
     }
-    show_matches(&visit, text, timers_with_key, matches?)
+    show_matches(&visit, text, timers_with_key, find_matches(&visit, text).await?)
 }
 
 /// Reads a text such as `team = billing` as the label `team=billing`. Returns `None` if it has no `=`.
@@ -107,17 +110,30 @@ fn show_matches(visit: &Visit, text: &str, timers_with_key: List<TaskInfo>, matc
     add_distinct(&mut timers.entries, matches.timers_by_id_prefix.entries);
     // The search by name makes several requests: for retrying timers, for failed ones, and so on. Each can fail.
     for found in matches.timers_by_name {
-        add_distinct(&mut timers.entries, found?.entries);
+        let found = found?;
+        timers.add_missing(&found.incomplete);
+        // The last search, which is that of all timers, decides whether any are left.
+        timers.next_page_token = found.next_page_token;
+        add_distinct(&mut timers.entries, found.entries);
     }
 
     let page = Search {
         v: visit,
         text,
+        further_schedules: link_to_rest(visit, "periodic", text, &matches.schedules),
+        further_timers: link_to_rest(visit, "one_shot", text, &timers),
         schedules: matches.schedules,
         timers,
         all_timers: view_all_link,
     };
     Ok(visit.show(visit.t("Search"), &page))
+}
+
+/// The link to the list that goes on where the search of this `kind` of task has stopped.
+fn link_to_rest(visit: &Visit, kind: &str, text: &str, found: &List<TaskInfo>) -> Option<String> {
+    let token = found.next_page_token.as_deref()?;
+    let query = encode(&[("kind", kind), ("search", text), ("page_token", token)]);
+    Some(visit.link_to(format!("/tasks?{query}")))
 }
 
 /// Finds the timers that an application has created with this key. The SDKs store the key in a label.
@@ -139,10 +155,10 @@ async fn timers_by_name(visit: &Visit, text: &str) -> Vec<Result<List<TaskInfo>,
 
 async fn search_timer_subset(
     visit: &Visit,
-    subset_filter: (&str, &str),
+    subset_filter: &[(&str, &str)],
     text: &str,
 ) -> Result<List<TaskInfo>, PageError> {
-    let filters = [subset_filter, ("kind", "one_shot"), ("search", text)];
+    let filters = [subset_filter, &[("kind", "one_shot"), ("search", text)]].concat();
     rows(visit, &filters, None, ROWS).await
 }
 
@@ -157,11 +173,16 @@ fn link_to_all_matching_timers(visit: &Visit, text: &str, found_by_prefix: &List
     visit.link_to(format!("/tasks?kind=one_shot&{filter}={}", encoded(text)))
 }
 
+/// Whether a task has this id, or had it. The page of a deleted task says whether its callback was sent.
 async fn is_task_id(visit: &Visit, text: &str) -> bool {
-    TaskId::parse(text).is_ok() && visit.in_namespace(visit.api.tasks().get(text)).await.is_ok()
+    if TaskId::parse(text).is_err() {
+        return false;
+    }
+    visit.in_namespace(visit.api.tasks().get(text)).await.is_ok()
+        || visit.in_namespace(visit.api.get_deletion(text)).await.is_ok()
 }
 
-/// Searches all one-shot tasks by id only, because names are not indexed, and there may be millions of tasks.
+/// Searches the index of ids, which is quick even among millions of tasks.
 async fn timers_by_id_prefix(visit: &Visit, prefix: &str) -> Result<List<TaskInfo>, PageError> {
     if TaskId::parse(prefix).is_err() {
         return Ok(List::default());

@@ -396,8 +396,15 @@ async fn resolve_period(visit: &Visit) -> PageResult {
 }
 
 async fn delete_task(visit: &Visit) -> PageResult {
-    visit.with_idempotency_key(visit.api.tasks().delete(&visit.id)).await?;
-    Ok(visit.redirect_with_success("delete", &visit.link_to("/tasks")))
+    let deleted = visit.with_idempotency_key(visit.api.tasks().delete(&visit.id)).await?;
+    let result = match deleted.fired {
+        // That a recurring task has run before is no news.
+        _ if visit.fields.given("recurring").is_some() => "delete",
+        Some(Fired::No) => "delete-unsent",
+        Some(Fired::Yes) => "delete-sent",
+        Some(Fired::Maybe) | None => "delete-perhaps-sent",
+    };
+    Ok(visit.redirect_with_success(result, &visit.link_to("/tasks")))
 }
 
 /// Retries the task's waiting runs now, instead of at the time of their next attempt.

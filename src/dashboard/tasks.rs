@@ -4,12 +4,12 @@
 use std::sync::Arc;
 
 use askama::Template;
-use futures_util::future::{join_all, join3};
+use futures_util::future::{join, join_all, join3};
 
 use crate::error::PageError;
 use crate::fields::encode;
 use crate::format::{grouped, title_of};
-use crate::list::{self, List, add_distinct};
+use crate::list::{self, List};
 use crate::status::{runs_of, tone};
 use crate::visit::{PageResult, Visit};
 use xcron_client::Request;
@@ -39,10 +39,17 @@ pub(crate) const FILTERS: &[&str] = &[
 /// The query parameters that are set by clicking a tab above a task list.
 const TABS: &[&str] = &["status", "health", "failed"];
 const ROWS: usize = 30;
-const RUNNING_ROWS: usize = 10;
+/// The parts of the tab "Upcoming", in order. Every pending timer is in exactly one. Only those that are `scheduled` have
+/// a next run to sort by.
+const UPCOMING_PARTS: [&[(&str, &str)]; 4] = [
+    &[("health", "running")],
+    &[("health", "scheduled"), ("order", "due")],
+    &[("health", "retrying")],
+    &[("health", "paused")],
+];
 /// A tab shows how many tasks match it. Counting stops at this number, because there may be millions
 /// of timers.
-const TASKS_COUNTED: usize = 1_000;
+const TASKS_COUNTED: u64 = 1_000;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum View {
@@ -184,66 +191,61 @@ pub(crate) async fn timers(visit: Arc<Visit>) -> PageResult {
         Tab::new(visit.t("Paused"), "status", "paused"),
         Tab::new(visit.t("Finished"), "status", "finished"),
     ];
-    // Fetch one page of `ROWS` timers while counting the timers of each tab.
-    let listing = rows(&visit, &filters, visit.fields.given("page_token"), ROWS);
     let counting = join_all(tabs.map(|tab| with_count(&visit, &filters, tab)));
-    let (mut page, running, tabs) = join3(listing, running_timers(&visit, &filters), counting).await;
-
-    // Always sort the page here, because the API does not sort every list of timers.
-    if let Ok(page) = &mut page {
-        sort_by_next_start(&mut page.entries);
-        match running {
-            Ok(running) => {
-                let upcoming = std::mem::replace(&mut page.entries, running);
-                add_distinct(&mut page.entries, upcoming);
-            }
-            Err(error) => visit.set_page_error(error),
-        }
-    }
+    let (page, tabs) = join(timer_rows(&visit, &filters), counting).await;
     Ok(Tasks::new(&visit, View::Timers, tabs, filters, page).show(visit.t("Timers")))
 }
 
-/// The first running timers, for the first page of a list by due time. That order omits them, as they have no next run.
-async fn running_timers(visit: &Visit, filters: &[(&str, &str)]) -> Result<Vec<TaskInfo>, PageError> {
-    if !filters.contains(&("order", "due")) || visit.fields.given("page_token").is_some() {
-        return Ok(Vec::new());
+fn is_upcoming_tab(visit: &Visit) -> bool {
+    visit.fields.among(TABS).is_empty()
+}
+
+/// Fetches a page of timers. For the tab "Upcoming", a page token has the form `PART.TOKEN`, with an index into
+/// `UPCOMING_PARTS` and that part's own token.
+async fn timer_rows(visit: &Visit, filters: &[(&str, &str)]) -> Result<List<TaskInfo>, PageError> {
+    let page_token = visit.fields.given("page_token");
+    let has_due_range = !visit.fields.among(&["due_after", "due_before"]).is_empty();
+    if !is_upcoming_tab(visit) || has_due_range {
+        return rows(visit, filters, page_token, ROWS).await;
     }
-    let running = rows(
-        visit,
-        &[("kind", "one_shot"), ("health", "running")],
-        None,
-        RUNNING_ROWS,
-    )
-    .await?;
-    Ok(running.entries)
+
+    let (first_part, token) = page_token.and_then(|token| token.split_once('.')).unwrap_or_default();
+    let mut token = if token.is_empty() { None } else { Some(token) };
+    let mut page = List::default();
+    for (index, part) in UPCOMING_PARTS.iter().enumerate().skip(first_part.parse().unwrap_or(0)) {
+        // Even a full page looks into the next part, so that it does not link to an empty one.
+        let room = ROWS.saturating_sub(page.entries.len()).max(1);
+        page.extend(rows(visit, &[filters, part].concat(), token.take(), room).await?);
+
+        if let Some(next) = &mut page.next_page_token {
+            *next = format!("{index}.{next}");
+            break;
+        }
+    }
+    Ok(page)
 }
 
-/// Sorts tasks by the start of their next run. Those without a next run go last.
-fn sort_by_next_start(tasks: &mut [TaskInfo]) {
-    tasks.sort_by_key(|task| (task.next_start().is_none(), task.next_start()));
-}
-
-/// Adds the number of tasks to a tab, if an index makes counting them cheap.
+/// Adds the number of tasks to a tab, except to that of finished timers, which no index makes cheap to count.
 async fn with_count(visit: &Visit, filters: &[(&str, &str)], mut tab: Tab) -> Tab {
-    let is_indexed = !matches!(tab.value, "" | "finished");
-    if is_indexed {
-        let counts = count_in_tab(visit, filters, &tab).await;
-        tab.count = counts.map(|counts| at_least(counts.total, &counts));
+    if tab.value != "finished"
+        && let Some(counts) = count_in_tab(visit, filters, &tab).await
+    {
+        // A count overshoots its limit by an arbitrary amount, which would look exact.
+        let count = if counts.more {
+            counts.total.min(TASKS_COUNTED)
+        } else {
+            counts.total
+        };
+        tab.count = Some(at_least(count, &counts));
     }
     tab
 }
 
-/// Returns the API filters for the list of timers: the visitor's own filters, restricted to one-shot tasks.
+/// Returns the API filters that select the listed timers, for the list and for its bulk actions alike.
 fn timer_list_filters(visit: &Visit) -> Vec<(&str, &str)> {
     let mut filters = visitor_filters(visit);
-    let wants_all_timers = filters.is_empty();
     filters.push(("kind", "one_shot"));
-
-    // Ordering by due time scans all timers. A filtered list stays unordered, so that the API can use an index.
-    if wants_all_timers {
-        filters.push(("order", "due"));
-    } else if visit.fields.among(TABS).is_empty() {
-        // The tab "Upcoming" has no finished timers.
+    if is_upcoming_tab(visit) {
         filters.push(("status", "pending"));
     }
     filters
@@ -265,7 +267,9 @@ async fn count_for_all_tabs(visit: &Visit, filters: &[(&str, &str)]) -> Option<T
 /// Counts the tasks that `tab` would list, up to `TASKS_COUNTED`. Returns `None` if the request fails.
 async fn count_in_tab(visit: &Visit, filters: &[(&str, &str)], tab: &Tab) -> Option<TaskCounts> {
     let mut tab_filters = filters_shared_by_tabs(filters);
-    tab_filters.push((tab.filter, tab.value));
+    // The tab "Upcoming" has no value.
+    let value = if tab.value.is_empty() { "pending" } else { tab.value };
+    tab_filters.push((tab.filter, value));
 
     let request = count_request(visit, &tab_filters)?.param("limit", TASKS_COUNTED);
     request.await.ok()
@@ -330,7 +334,19 @@ impl<'a> Tasks<'a> {
     }
 
     fn is_filtered(&self) -> bool {
-        !self.v.fields.among(FILTERS).is_empty() || self.v.fields.given("page_token").is_some()
+        !self.v.fields.among(FILTERS).is_empty()
+    }
+
+    /// The link that moves the listed tasks away from `target`.
+    fn move_url(&self, target: &str) -> String {
+        let mut pairs = vec![("from", target)];
+        pairs.extend(self.filters.iter().filter(|(name, _)| *name != "target"));
+        self.v.link_to(format!("/flows/move?{}", encode(&pairs)))
+    }
+
+    /// The current page of the list, without ticks.
+    fn list_url(&self) -> String {
+        self.v.here_without(&["selected"])
     }
 
     /// The filters in the URL that have no input in this view's filter form.

@@ -174,7 +174,8 @@ async fn the_overview_shows_each_problem_of_the_cluster_once() {
 async fn the_overview_counts_failed_timers_in_one_row() {
     let named = r#"{"kind":"open_failures","severity":"unfinished","message":"","namespace":"shop","task":"t","count":1,
         "since":"2030-01-01T00:00:00Z","cause":"failed","reason":"http_500"}"#;
-    let others = r#"{"kind":"open_failures","severity":"unfinished","message":"","namespace":"shop","count":31}"#;
+    let others = r#"{"kind":"open_failures","severity":"unfinished","message":"","namespace":"shop","count":31,
+        "cause":"failed","reason":"http_500"}"#;
     let page = overview_with(&[named, others]).await;
     assert!(
         page.contains(">A run of t failed: HTTP 500 (and 31 more of other tasks)"),
@@ -189,7 +190,7 @@ async fn the_overview_counts_unnamed_timers_under_their_own_reason() {
     let retrying = r#"{"kind":"overdue","severity":"unfinished","message":"","namespace":"shop","task":"r","count":1,
         "since":"2030-01-01T00:01:00Z","cause":"retrying","reason":"http_500"}"#;
     let others = r#"{"kind":"overdue","severity":"unfinished","message":"","namespace":"shop","count":31,
-        "reason":"http_500"}"#;
+        "cause":"retrying","reason":"http_500"}"#;
 
     let page = overview_with(&[paused, retrying, others]).await;
     assert!(page.contains("HTTP 500 (and 31 more of other tasks)"), "{page}");
@@ -246,7 +247,9 @@ async fn a_selected_group_leaves_out_the_runs_that_failed_later() {
 #[tokio::test]
 async fn a_bulk_action_with_a_repeated_filter_is_rejected() {
     let host = FakeHost::new(&[NO_TASKS]);
-    let (status, _) = host.page("POST", "/tasks", "action=pause&flow=a&flow=b").await;
+    let (status, _) = host
+        .page("POST", "/selection", "scope=matching&action=pause&flow=a&flow=b")
+        .await;
     assert_eq!((status, host.writes()), (StatusCode::BAD_REQUEST, vec![]));
 }
 

@@ -13,7 +13,7 @@ use axum::response::Response;
 
 use crate::arg::Arg;
 use crate::error::PageError;
-use crate::fields::{Fields, encoded, flag, with_parameter};
+use crate::fields::{Fields, encoded, flag, with_parameter, without_parameter};
 use crate::frame::{html, is_own, locale_of, redirect};
 use crate::host::{ACCEPTS_RECENT, Host};
 use crate::language::Locale;
@@ -235,28 +235,17 @@ impl Visit {
     /// The current page's URL without the query parameters `names`. Also removes the parameters with which a redirect
     /// reports a form's result, such as `done=pause`, so that a link does not show that message again.
     pub(crate) fn here_without(&self, names: &[&str]) -> String {
-        let (path, query) = self.here.split_once('?').unwrap_or((&self.here, ""));
-
-        let mut kept_pairs = Vec::new();
-        for pair in query.split('&') {
-            let name = pair.split('=').next().unwrap_or_default();
-            let is_form_result = matches!(name, "done" | "sent" | "refused");
-            if !name.is_empty() && !is_form_result && !names.contains(&name) {
-                kept_pairs.push(pair);
-            }
+        let mut url = self.here.clone();
+        for name in ["done", "sent", "refused"].iter().chain(names) {
+            url = without_parameter(&url, name);
         }
-
-        if kept_pairs.is_empty() {
-            path.to_owned()
-        } else {
-            format!("{path}?{}", kept_pairs.join("&"))
-        }
+        url
     }
 
     /// The URL of the current list's first page, with the parameter `name` set to `value` and the parameters `others`
     /// removed. An empty value removes `name` too.
     pub(crate) fn here_with(&self, name: &str, value: impl Display, others: &[&str]) -> String {
-        let path = self.here_without(&[&[name, "page_token"], others].concat());
+        let path = self.here_without(&[&[name, "page_token", "selected"], others].concat());
         match value.to_string() {
             value if value.is_empty() => path,
             value => with_parameter(&path, name, &value),

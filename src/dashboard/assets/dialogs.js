@@ -11,6 +11,8 @@ import { load } from "./parts.js";
 async function ask(form, button) {
   const url = new URL(form.action);
   for (const [name, value] of new FormData(form, button)) url.searchParams.set(name, String(value));
+  // The key makes Back safe if the question is a page. Each dialog is a new question, and gets a new key.
+  url.searchParams.delete("key");
   const question = (await load(url, false))?.page.getElementById("question");
   // The page says what went wrong.
   if (!question) return location.assign(url);

@@ -18,7 +18,7 @@ failures?.addEventListener("change", ({ target }) => {
     // A run in doubt is retried only if its own box is checked, because its work may be done.
     for (const box of boxes(group ?? failures)) box.checked = target.checked && !("inDoubt" in box.dataset);
   }
-  // The box of a group also stands for its runs that are not listed, so it is never checked by itself.
+  // The box of a group stands for all its runs, so it must not stay checked without one of them.
   if (!target.checked) for (const above of [boxes(group)[0], boxes(failures)[0]]) if (above) above.checked = false;
 });
 
@@ -29,6 +29,15 @@ list?.addEventListener("change", ({ target }) => {
   if (!all) return;
   if (target === all) for (const box of tasks) box.checked = all.checked;
   else all.checked = tasks.every((box) => box.checked);
+});
+
+// Back from the review then finds the same tasks ticked, wherever they are in the list by then.
+const selection = document.getElementById("selection");
+selection?.addEventListener("submit", () => {
+  const url = new URL(location.href);
+  url.searchParams.delete("selected");
+  for (const box of boxes(list)) if (box.checked && box.name) url.searchParams.append("selected", box.value);
+  history.replaceState(null, "", url);
 });
 
 // The year is one stop of the Tab key.

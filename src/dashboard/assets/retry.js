@@ -15,6 +15,8 @@ async function submit(form) {
   try {
     const signal = AbortSignal.timeout(TIMEOUT_MS);
     const response = await fetch(form.action, { method: "POST", headers: { accept: "text/html" }, body, signal });
+    // The last response comes from the result's own URL, which a reload should show.
+    if (response.redirected) history.replaceState(null, "", response.url);
     return new DOMParser().parseFromString(await response.text(), "text/html").getElementById(form.id);
   } catch {
     return null;

@@ -66,3 +66,14 @@ async fn a_target_counts_retrying_runs_among_its_errors() {
         assert!(page.contains(part), "{part}: {page}");
     }
 }
+
+#[tokio::test]
+async fn a_search_that_has_stopped_early_says_so() {
+    let stopped = r#"{"tasks":[],"next_page_token":"rest"}"#;
+    let host = FakeHost::new(&[("kind=periodic", 200, stopped), NO_TASKS]);
+    let (_, page) = host.page("GET", "/search?q=two+words", "").await;
+    assert!(
+        page.contains("page_token=rest") && !page.contains("No matching tasks"),
+        "{page}"
+    );
+}

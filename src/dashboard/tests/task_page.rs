@@ -106,24 +106,19 @@ async fn a_poller_has_no_month_grid() {
 
 #[tokio::test]
 async fn selected_tasks_are_changed_only_after_a_confirmation() {
-    let host = FakeHost::new(&[("/resume", 200, "{}")]);
-    host.page("GET", "/selection?action=resume&task=a&task=b", "").await;
-    assert_eq!(host.writes(), [""; 0]);
-
-    let (status, _) = host
-        .page("POST", "/selection", "action=resume&task=a&task=b&task=a")
+    let host = FakeHost::new(&[]);
+    host.page("GET", "/selection?action=resume&selected=a&selected=b", "")
         .await;
-    assert_eq!(status, StatusCode::SEE_OTHER);
-    assert_eq!(host.writes(), ["/v1/tasks/a/resume ", "/v1/tasks/b/resume "]);
+
+    let dry_run = r#"/v1/tasks:bulk {"filter":{},"ids":["a","b"],"action":"resume","dry_run":true}"#;
+    assert_eq!(host.writes(), [dry_run]);
 }
 
 #[tokio::test]
-async fn a_selection_that_partly_fails_offers_only_the_rest_again() {
-    let host = FakeHost::new(&[("/a/run", 200, "{}")]);
-    let (_, page) = host.page("POST", "/selection", "action=run&task=a&task=b").await;
-
-    let offered = ["a", "b"].map(|id| page.contains(&format!(r#"name="task" value="{id}""#)));
-    assert_eq!(offered, [false, true], "{page}");
+async fn a_selection_without_ticks_selects_no_task() {
+    let host = FakeHost::new(&[]);
+    let (status, _) = host.page("POST", "/selection", "action=resume&confirm=c").await;
+    assert_eq!((status, host.writes()), (StatusCode::BAD_REQUEST, vec![]));
 }
 
 #[tokio::test]
