@@ -63,6 +63,7 @@ run_steps() {
         XCRON_TEST_STORE_STATUSES=2 step 'campaigns' rust_tests 2 "${options[@]}" --test it -- "${campaign_tests[@]}"
         step 'more rounds of kills and damage' rust_tests 4 "${options[@]}" --test it -- kill:: damage::
         XCRON_TEST_MACHINES=5 step 'five machines replaced in turn' rust_tests 4 "${options[@]}" --test it every_machine_is_replaced
+        XCRON_TEST_TIMERS=1000000 step 'the forecast beside a million timers' rust_tests 1 "${options[@]}" --test it pages::forecast::
         if python3 -c 'import dateutil, tzdata' 2>/dev/null; then
             step 'intervals against dateutil' python3 -B tests/intervals.py "$built/xcron"
         else

@@ -115,7 +115,7 @@ test("a task is previewed and created, and its runs appear without a reload", as
 test("every node charts the runs, whichever node sent them", async () => {
   for (const { url } of nodes) {
     await page.goto(url);
-    await until(`${url} draws the forecast`, () => has("#day .bars rect"));
+    await until(`${url} draws the forecast`, () => has("#day .bars rect.busy"));
     await page.goto(`${url}/cluster`);
     await until(`${url} draws the last minute`, () => has(".chart rect"));
   }

@@ -111,7 +111,7 @@ test("checked tasks stay checked through a refresh, and are paused together", as
   await page.locator("#selection").getByRole("button", { name: "Pause" }).click();
   await page.waitForURL("**/selection?*");
   await page.getByRole("button", { name: "Pause" }).click();
-  await page.getByText("Done for all selected tasks.").waitFor();
+  await page.locator("#changed", { hasText: "2" }).waitFor();
   const { tasks } = await api("/v1/tasks?status=paused&order=name");
   assert.deepEqual(tasks.map(({ id }) => id).sort(), ["newsletter", "rates", "search-index"]);
 });

@@ -153,7 +153,6 @@ async fn many_at_once(api: &Api, sink: &Sink) {
         )
         .await;
     assert_eq!(preview["count"], 20, "{preview}");
-    // An operation is known to its own node only.
     let order = json!({"filter": filter, "action": "pause", "note": "audit", "confirm": preview["confirm"]});
     let mut client = api.cluster.client(0);
     let begun = client
@@ -165,7 +164,7 @@ async fn many_at_once(api: &Api, sink: &Sink) {
     eventually("the end of the operation", async || {
         let reply = api
             .cluster
-            .client(0)
+            .client(1)
             .request(Method::GET, &path, "")
             .await
             .expect("it answers");
@@ -173,6 +172,11 @@ async fn many_at_once(api: &Api, sink: &Sink) {
         (operation["status"] == "done" && operation["done"] == 20).then_some(())
     })
     .await;
+
+    // Another node finds the operation, and starts no second one.
+    let repeated = crate::flows::call(&mut api.cluster.client(2), Method::POST, "/v1/tasks:bulk", order).await;
+    assert_eq!((&repeated["id"], &repeated["done"]), (&begun["id"], &json!(20)));
+
     let paused = api.get("/v1/tasks?status=paused&page_size=100").await;
     assert_eq!(paused["tasks"].as_array().map(Vec::len), Some(20));
     assert_eq!(paused["tasks"][0]["paused"]["note"], "audit", "{paused}");

@@ -3,6 +3,7 @@
 //! `XCRON_TEST_SEED` sets the random seed. These variables make a run longer; `judge.rs` has those of the judge.
 //!
 //! - `XCRON_TEST_KILL_ROUNDS`: rounds of `kill -9` (20; 8 in the gate).
+//! - `XCRON_TEST_TIMERS`: timers beside the forecast (4,000; a million in `scripts/full.sh`).
 //! - `XCRON_TEST_MACHINES`: machines replaced in turn (3; also 5 in `scripts/full.sh`).
 //! - `XCRON_TEST_DAMAGE_TRIALS`: trials per kind of damage (3; 1 in the gate).
 //! - `XCRON_TEST_LINEAR_SECS`: seconds of load and faults (20; 12 in the gate).

@@ -15,6 +15,7 @@ use crate::harness::sink::Sink;
 mod api;
 mod counts;
 mod edits;
+mod forecast;
 mod forms;
 mod states;
 mod targets;

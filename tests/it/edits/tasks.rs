@@ -264,9 +264,24 @@ async fn a_bulk_pause_does_not_shorten_a_pause() {
     shop.types(
         "task pause --prefix t --until 2027-01-02T00:00:00Z --yes",
         0,
-        "1 task done",
+        "1 task done (0 changed, 1 unchanged)",
     );
     assert_eq!(shop.get("tasks/t").await["paused"], pause);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bulk_pause_extends_a_pause_only_to_a_given_end() {
+    let shop = Shop::open().await;
+    shop.put("t", json!({})).await;
+    let own = json!({"note": "disputed", "until": "2027-01-02T00:00:00Z"});
+    shop.send(Method::POST, "tasks/t/pause", own).await;
+
+    for (flags, until) in [("", "2027-01-02"), (" --until 2027-01-03T00:00:00Z", "2027-01-03")] {
+        shop.types(&format!("task pause --prefix t --yes{flags}"), 0, "1 task done");
+        let pause = shop.get("tasks/t").await["paused"].take();
+        assert_eq!(pause["until"], format!("{until}T00:00:00.000Z"));
+        assert_eq!(pause["note"], "disputed");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -59,7 +59,7 @@ async fn the_default_namespace_shows_no_figures_of_another() {
     let browser = &mut client_of(&node).with_cookies("");
     let task = json!({"schedule": {"after": "1h"}, "callback": {"url": "http://127.0.0.1:9/"}});
     call(browser, Method::POST, "/v1/tasks?namespace=other", task).await;
-    shows(browser, "/forecast?scope=cluster", "<b>1</b> runs").await;
+    shows(browser, "/forecast?scope=cluster", "<b>1 run</b>").await;
 
     assert!(page(browser, "/forecast").await.text().contains("<b>0</b> runs"));
     assert!(!shows(browser, "/", "Upcoming").await.contains("data-figure"));
