@@ -26,6 +26,8 @@
 //! - `runs`, `stats`: Reads only the namespace's rows, in at most 16 rounds of 32,768 for a page
 //!   (`src/cluster/router/runs/tests.rs`).
 //! - `audit`: Each node searches its memory for one page (`src/server/auth/audit/listed.rs`).
+//! - `forecast` with `at`: One count at a time for each namespace, for at most 20 seconds
+//!   (`src/cluster/router/forecast/exact.rs`).
 //! - `tasks:count`: Counts a limited number of tasks.
 //! - `fires:retry`: Searches and writes for about two seconds each, and retries one page of runs.
 //! - `fires:resolve`: Resolves one page of runs.

@@ -50,21 +50,24 @@ async function createFailures(count, statuses) {
   await advance("2s");
 }
 
-const open = (path) => page.goto(inNamespace(path));
 const button = (name) => page.locator("main").getByRole("button", { name, exact: true });
 const link = (name) => page.locator("main").getByRole("link", { name, exact: true });
 const valuesOf = (selector) => page.locator(selector).evaluateAll((boxes) => boxes.map((box) => box.value));
 const textOf = (selector) => page.locator(selector).innerText();
 
-/** Clicks, and waits until the next page has started its scripts. */
-async function follow(locator) {
-  await Promise.all([page.waitForEvent("load"), locator.click()]);
-  await page.evaluate("import(new URL('grids.js', document.querySelector('script[type=module]').src)).then(() => {})");
+/** Waits for the script behind Select all, which a page loads late. */
+const scriptsStarted = () => page.evaluate("import(new URL('grids.js', document.querySelector('script[type=module]').src)).then(() => {})");
+
+async function open(path) {
+  await page.goto(inNamespace(path));
+  await page.locator("[data-zone='UTC']").waitFor();
+  await scriptsStarted();
 }
 
-async function openList(path) {
-  await open(path);
-  await page.evaluate("import(new URL('grids.js', document.querySelector('script[type=module]').src)).then(() => {})");
+/** Clicks, and waits for the next page. */
+async function follow(locator) {
+  await Promise.all([page.waitForEvent("load"), locator.click()]);
+  await scriptsStarted();
 }
 
 async function reviewTicked(action, ...ticked) {
@@ -106,7 +109,7 @@ beforeEach(async () => {
   namespace = `team-${++testNumber}`;
   received = [];
   page = await browser.newPage({ baseURL, locale: "en-US", timezoneId: "UTC" });
-  page.setDefaultTimeout(Number(process.env.PATIENCE_MS ?? 120_000));
+  page.setDefaultTimeout(120_000);
 });
 
 afterEach(() => page.close());
@@ -149,7 +152,7 @@ test("Back to a review cannot run its tasks again", async () => {
 
 test("Back after a delete ticks no other tasks", async () => {
   await createTimers(5);
-  await openList("/timers");
+  await open("/timers");
   await reviewTicked("delete", "ord-000", "ord-001");
   await confirm();
   await result();
@@ -229,7 +232,7 @@ test("Move tasks keeps the list's filters", async () => {
 
 test("Select all without one failure retries all the others, whatever their cause", async () => {
   await createFailures(96, [400, 401, 403, 404, 405, 409, 422, 500]);
-  await openList("/failed");
+  await open("/failed");
   await page.check("#select-all");
   await page.locator(".group details summary").first().click();
   await page.locator("[name=fire]").first().uncheck();

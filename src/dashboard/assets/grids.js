@@ -10,7 +10,8 @@ const STEPS = { ArrowLeft: -1, ArrowRight: 1, ArrowUp: -7, ArrowDown: 7 };
  */
 const boxes = (within) => [...(within?.querySelectorAll("input") ?? [])].filter((box) => box.type === "checkbox");
 
-const failures = document.getElementById("failures");
+// A refresh replaces the boxes, so each listener is on the element around them.
+const failures = document.getElementById("open-failures");
 failures?.addEventListener("change", ({ target }) => {
   if (!(target instanceof HTMLInputElement)) return;
   const group = target.closest(".group");
@@ -22,7 +23,6 @@ failures?.addEventListener("change", ({ target }) => {
   if (!target.checked) for (const above of [boxes(group)[0], boxes(failures)[0]]) if (above) above.checked = false;
 });
 
-// A refresh replaces the list's rows, so the listener is on the element around them.
 const list = document.getElementById("list");
 list?.addEventListener("change", ({ target }) => {
   const [all, ...tasks] = boxes(list);

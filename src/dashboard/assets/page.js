@@ -36,7 +36,7 @@ setInterval(showTimes, 1000);
 const has = (id) => document.getElementById(id);
 if ("waits" in document.body.dataset) waitForNode();
 if (has("preview")) import("./preview.js");
-if (has("failures") || has("selection") || has("year")) import("./grids.js");
+if (has("open-failures") || has("selection") || has("year")) import("./grids.js");
 if (has("edit") || has("year")) import("./unsaved.js");
 if (has("retry-progress")) import("./retry.js");
 if (has("dev")) import("./dev.js");
