@@ -120,10 +120,9 @@ impl Site {
         self.browse(path, &fields.iter().flat_map(argument).collect::<Vec<_>>())
     }
 
-    /// Submits a form for its review, and confirms that. Returns the path of the operation's page.
-    fn confirm(&self, path: &str, fields: &[(&str, &str)]) -> String {
-        let review = self.submit(path, fields);
-        let confirmation = ["confirm", "count", "key"].map(|name| (name, value_of(&review, name)));
+    /// Confirms the `review` of a form. Returns the path of the operation's page.
+    fn confirm(&self, review: &str, path: &str, fields: &[(&str, &str)]) -> String {
+        let confirmation = [("confirm", value_of(review, "confirm"))];
         let started = self.submit(path, &[fields, &confirmation].concat());
 
         let location = started.lines().find_map(|line| line.strip_prefix("location: "));
@@ -209,7 +208,9 @@ async fn every_node_shows_a_bulk_operation() {
         site.put(id, &task).await;
     }
 
-    let operation = site.confirm("/tasks", &[("label", "sale=1"), ("action", "pause")]);
+    let review = site.browse("/selection?scope=matching&label=sale%3D1&action=pause", &[]);
+    let fields = [("scope", "matching"), ("label", "sale=1"), ("action", "pause")];
+    let operation = site.confirm(&review, "/selection", &fields);
     site.every_node_shows(&operation, "class=\"done\"").await;
     for id in ["a", "b", "c"] {
         site.every_node_shows(&format!("/tasks/{id}"), "Paused since").await;
@@ -228,7 +229,8 @@ async fn tasks_move_between_https_hosts() {
     site.submit("/tasks/t", &[("do", "run")]);
     site.shows("/tasks/t", "</svg>Succeeded").await;
 
-    let operation = site.confirm("/flows/move", &[("from", &old), ("to", &new), ("send_secrets", "true")]);
+    let fields = [("from", old.as_str()), ("to", new.as_str()), ("send_secrets", "true")];
+    let operation = site.confirm(&site.submit("/flows/move", &fields), "/flows/move", &fields);
     site.shows(&operation, "class=\"done\"").await;
     site.submit("/tasks/t", &[("do", "run")]);
 
