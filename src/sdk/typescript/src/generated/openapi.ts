@@ -1021,7 +1021,7 @@ export interface paths {
         };
         /**
          * Forecast the next 24 hours
-         * @description Counts the runs of each minute, in total and for the busiest targets, and says when their bursts will end.
+         * @description Counts the runs of each minute, in total and for the busiest targets, and says when their bursts will end. Large numbers of tasks are sampled. For the exact count of a minute, pass `at`.
          */
         get: operations["forecast"];
         put?: never;
@@ -1230,7 +1230,7 @@ export interface paths {
         };
         /**
          * List runs
-         * @description The finished runs of the last 7 days, newest first: those of recurring tasks, long jobs, and every run that was not delivered, except for one-shots that were cancelled before any attempt. With `status`, the runs in progress. A page may be short or empty before the last one.
+         * @description The finished runs of the last 7 days, newest first: those of recurring tasks, long jobs, manual retries, and every run that was not delivered, except for one-shots that were cancelled before any attempt. With `status`, the runs in progress. A page may be short or empty before the last one.
          */
         get: operations["listRuns"];
         put?: never;
@@ -1290,7 +1290,7 @@ export interface paths {
         };
         /**
          * Count runs over time
-         * @description The runs that have ended in the last 7 days, by verdict. It includes those that the list of runs omits.
+         * @description The runs that have ended in the last 7 days, by verdict and by state. It includes those that the list of runs omits.
          */
         get: operations["getStats"];
         put?: never;
@@ -1802,7 +1802,7 @@ export interface paths {
         put?: never;
         /**
          * Pause, resume, delete, run or update all matching tasks
-         * @description Send the request with `dry_run` first: the response (200) counts the matching tasks. Then send it again with that response's `confirm`, which starts an operation (202).
+         * @description Send the request with `dry_run` first: the response (200) counts the matching tasks. Then send it again with that response's `confirm`, which starts an operation (202). Repeating that returns the same operation, and starts it again only if it was interrupted.
          */
         post: operations["bulk"];
         delete?: never;
@@ -2227,6 +2227,8 @@ export interface components {
             error?: components["schemas"]["AttemptError"] | null;
             /** @description The value of the attempt's `xcron-generation` header. */
             generation: number;
+            /** @description How the long job that the attempt started has ended, such as `job_failed` or `heartbeat_lost`, if that is known. */
+            job_reason?: string | null;
             /** @description A report that arrived after the run had its outcome. It did not change the verdict. */
             late_report?: components["schemas"]["AttemptReport"] | null;
             /** @description The index of the attempt's result in the Raft log of the task's group. */
@@ -2483,8 +2485,12 @@ export interface components {
             more: boolean;
             /** @description Effects of a write that you may not expect, in sentences. Omitted if there are none. */
             notes?: string[];
+            /** @description The operation that was started from an earlier dry run with the same `Idempotency-Key`. Confirming again only returns it. */
+            operation?: string | null;
             /** @description The ids of the first matching tasks. */
             samples: string[];
+            /** @description How many of those are already paused or resumed, as requested. */
+            unchanged: number;
         };
         /** @description Applies an action to every task that matches a filter. Send it with `dry_run` first, then with that response's `confirm`. */
         BulkRequest: {
@@ -2496,11 +2502,13 @@ export interface components {
             dry_run?: boolean | null;
             /** @description The tasks to act on. Empty strings and empty arrays are rejected, so that a forgotten value cannot select every task. */
             filter: components["schemas"]["Filter"];
+            /** @description Only the tasks with these ids, if they match `filter`. */
+            ids?: string[] | null;
             /** @description For `pause` and `update`: the reason. */
             note?: string | null;
             /**
              * Format: date-time
-             * @description For `pause`: when the tasks resume automatically. By default they stay paused until they are resumed.
+             * @description For `pause`: when the tasks resume automatically. By default they stay paused until they are resumed. A task that is paused already keeps its own pause, unless that ends before this time.
              */
             until?: string | null;
             /** @description For `update`: what to change in each task. */
@@ -3296,6 +3304,8 @@ export interface components {
             revision: number;
             /** @description Whether any byte of the last attempt may have left the node. */
             sent: boolean;
+            /** @description What has become of the run, if its verdict does not say that. All outcomes of a run have the same state. */
+            state?: components["schemas"]["RunState"] | null;
             /** @description Whether the run's job must stop, but has not yet confirmed that it stopped. Absent if false. */
             stopping?: boolean;
             /** @description The scheme, host and port of the task's callback, to which a retry goes. */
@@ -3475,6 +3485,8 @@ export interface components {
             revision: number;
             /** @description Whether any byte of the last attempt may have left the node. */
             sent: boolean;
+            /** @description What has become of the run, if its verdict does not say that. All outcomes of a run have the same state. */
+            state?: components["schemas"]["RunState"] | null;
             /** @description Whether the run's job must stop, but has not yet confirmed that it stopped. Absent if false. */
             stopping?: boolean;
             /** @description How the run was started. `result` is an `on_result` notification. */
@@ -3517,6 +3529,8 @@ export interface components {
             in_progress?: components["schemas"]["FireInProgress"][];
             /** @description The `page_token` of the next page; null on the last one. */
             next_page_token: string | null;
+            /** @description With `open_failure`: how that failure was closed, if it is no longer open. */
+            resolution?: components["schemas"]["FailureResolution"] | null;
         };
         /** @description Identifies a run. */
         FireRef: {
@@ -3530,6 +3544,15 @@ export interface components {
          * @enum {string}
          */
         Fired: "no" | "yes" | "maybe";
+        /** @description The one-shots that a bulk delete came too late for. */
+        FiredTasks: {
+            /** @description The number of tasks whose callback may have been sent. */
+            maybe: number;
+            /** @description The ids of the first 10 of both kinds. */
+            samples: string[];
+            /** @description The number of tasks whose callback had been sent. */
+            yes: number;
+        };
         /** @description Runs are no longer on hold. */
         FiringResumed: {
             /** @description Always false. */
@@ -3599,13 +3622,13 @@ export interface components {
              */
             until?: string | null;
         };
-        /** @description The number of runs in each minute of the next 24 hours. */
+        /** @description The number of runs in each minute of the next 24 hours, or of the requested minutes. */
         Forecast: {
             /** @description The largest bursts, in which runs are due faster than they can be sent, earliest first. Each estimates when its last run will start. Only the receivers and flows in `targets` are examined. */
             bursts?: components["schemas"]["Burst"][];
             /** @description The minutes with the most runs, busiest first. */
             busiest: components["schemas"]["BusyMinute"][];
-            /** @description Whether some of the counts are estimates. */
+            /** @description Whether some of the counts are estimates. With `at`, that is because of a fixed delay, or because counting took too long. */
             estimated: boolean;
             /** @description The total number of runs. */
             fires: number;
@@ -3908,6 +3931,8 @@ export interface components {
         MissingReason: "not_responding" | "other_release" | "left" | "starting" | "unreadable";
         /** @description The namespaces that have a quota or a problem. */
         NamespaceList: {
+            /** @description With `count`: `true` if a group did not respond, or not all namespaces with pending tasks fit into the list. */
+            more?: boolean;
             /** @description The namespaces, sorted by name. */
             namespaces: components["schemas"]["NamespaceStatus"][];
         };
@@ -3923,7 +3948,7 @@ export interface components {
             output_bytes?: number | null;
             /** @description The limit on `output_bytes`, from the setting `fire.output_bytes_max`. Beyond it, the oldest output is dropped. Omitted in lists. */
             output_bytes_max?: number | null;
-            /** @description The number of pending tasks, about a second ago. Null unless a quota limits them. */
+            /** @description The number of pending tasks, about a second ago. Null unless a quota limits them, or a list has `count`. */
             pending: number | null;
             /** @description Descriptions of the namespace's failing alert channels. The wording may change. */
             problems?: string[];
@@ -4214,7 +4239,7 @@ export interface components {
          * @enum {string}
          */
         OpenRuns: "keep" | "cancel";
-        /** @description A bulk operation. It exists only on the node that accepted it, until that node stops. */
+        /** @description A bulk operation. Any node shows it, until the node that accepted it stops. */
         Operation: {
             /** @description The action that is applied to each task. */
             action: components["schemas"]["BulkAction"];
@@ -4229,6 +4254,8 @@ export interface components {
             errors: components["schemas"]["OperationError"][];
             /** @description The filter, exactly as it was sent. */
             filter: unknown;
+            /** @description For `delete`: the deleted one-shots whose callback came first. Omitted if there are none. */
+            fired?: components["schemas"]["FiredTasks"] | null;
             /** @description The operation's id. */
             id: string;
             /** @description Effects of a write that you may not expect, in sentences. Omitted if there are none. */
@@ -4244,6 +4271,8 @@ export interface components {
             started_at: string;
             /** @description Whether the operation is still running, or how it ended. */
             status: components["schemas"]["OperationStatus"];
+            /** @description How many of those needed no change. */
+            unchanged: number;
         };
         /** @description Why the action failed for one task. */
         OperationError: {
@@ -4347,6 +4376,8 @@ export interface components {
             revision: number;
             /** @description Whether any byte of the last attempt may have left the node. */
             sent: boolean;
+            /** @description What has become of the run, if its verdict does not say that. All outcomes of a run have the same state. */
+            state?: components["schemas"]["RunState"] | null;
             /** @description Whether the run's job must stop, but has not yet confirmed that it stopped. Absent if false. */
             stopping?: boolean;
             /** @description How the run was started. `result` is an `on_result` notification. */
@@ -4888,6 +4919,8 @@ export interface components {
             revision: number;
             /** @description Whether any byte of the last attempt may have left the node. */
             sent: boolean;
+            /** @description What has become of the run, if its verdict does not say that. All outcomes of a run have the same state. */
+            state?: components["schemas"]["RunState"] | null;
             /** @description The id of the task. */
             task: string;
             /** @description How the run was started. `result` is an `on_result` notification. */
@@ -5135,6 +5168,8 @@ export interface components {
             progress?: number | null;
             /** @description The reason for the run's verdict, or how its last attempt ended, such as `http_200`, `timeout` or `misfire`. Null for a running job. */
             reason: string | null;
+            /** @description How the run's failure was closed. */
+            resolution?: components["schemas"]["FailureResolution"] | null;
             /**
              * Format: date-time
              * @description When the next attempt of a retrying run starts.
@@ -5145,8 +5180,12 @@ export interface components {
              * @description When the run's first attempt started; null if none was recorded.
              */
             started_at: string | null;
+            /** @description What has become of a finished run, if its verdict does not say that. */
+            state?: components["schemas"]["RunState"] | null;
             /** @description Whether the run is in progress. */
             status: components["schemas"]["RunStatus"];
+            /** @description Whether a retry of the run has a newer entry. Absent if false. */
+            superseded?: boolean;
             /** @description The scheme, host and port of the callback. Null if the run ended because its task was deleted. */
             target: string | null;
             /** @description The task's id. The task may no longer exist. */
@@ -5208,6 +5247,11 @@ export interface components {
              */
             truncated_before?: string | null;
         };
+        /**
+         * @description What has become of a run. `repaired`: it failed, and a retry or another run did its work. `resolved`: a person closed it. `closed`: it is one of these two, and its task no longer remembers which. `stopping`: its job has not confirmed that it stopped. `in_doubt`: it may have done some or all of its work.
+         * @enum {string}
+         */
+        RunState: "running" | "retrying" | "stopping" | "succeeded" | "repaired" | "failed" | "in_doubt" | "resolved" | "closed" | "skipped" | "cancelled";
         /**
          * @description `running`: a long job that has not reported its result. `retrying`: waiting for its next attempt. `finished`: it has a verdict.
          * @enum {string}
@@ -5479,6 +5523,8 @@ export interface components {
         };
         /** @description How many runs have ended with each verdict. */
         Stats: {
+            /** @description Whether there were too many failures to look at, so that the oldest count as `failed` even if they are closed. Absent if false. */
+            approximate?: boolean;
             /** @description The counts of each step, oldest first. Buckets begin at multiples of `step` since 1970 in UTC, so the first and the last may be shorter. */
             buckets: components["schemas"]["StatsBucket"][];
             /** @description The groups whose runs are not counted. */
@@ -5488,6 +5534,10 @@ export interface components {
              * @description The start of the time range that was counted.
              */
             since: string;
+            /** @description The number of runs in each state. Unlike `total`, it counts a retried run only once. A repaired run counts as `succeeded`. Absent if the verdicts say the same. */
+            states?: {
+                [key: string]: number;
+            } | null;
             /**
              * @description The length of a bucket.
              * @example 90s
@@ -5517,6 +5567,10 @@ export interface components {
             failed: number;
             /** @description Runs without an attempt, or with an unknown result. */
             skipped: number;
+            /** @description The number of runs in each state. Absent if the verdicts say the same. */
+            states?: {
+                [key: string]: number;
+            } | null;
         };
         /**
          * @description The status that a listed task must have.
@@ -10023,6 +10077,10 @@ export interface operations {
                  * @example true
                  */
                 cached?: boolean;
+                /** @description Count only the minute that contains this time, up to seven days ahead. Every task is then counted, and none is sampled. */
+                at?: string;
+                /** @description With `at`: the number of minutes to count. Defaults to 1. */
+                minutes?: number;
             };
             header?: never;
             path?: never;
@@ -10208,6 +10266,11 @@ export interface operations {
                  * @example billing
                  */
                 namespace?: string;
+                /**
+                 * @description Count the pending tasks now, and also list the namespaces that only have such tasks. Defaults to `false`.
+                 * @example true
+                 */
+                count?: boolean;
             };
             header?: never;
             path?: never;
@@ -14344,7 +14407,13 @@ export interface operations {
                  */
                 namespace?: string;
             };
-            header?: never;
+            header?: {
+                /**
+                 * @description A unique string for this request. A retry with the same key is applied only once.
+                 * @example order-4711
+                 */
+                "Idempotency-Key"?: string;
+            };
             path?: never;
             cookie?: never;
         };

@@ -2,6 +2,7 @@
 from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
 
 from .tasks import (
+    RunState,
     Trigger,
     Verdict,
 )
@@ -130,6 +131,8 @@ class ResultNotification(TypedDict):
     """The revision of the task that ran."""
     sent: bool
     """Whether any byte of the last attempt may have left the node."""
+    state: NotRequired[RunState | None]
+    """What has become of the run, if its verdict does not say that. All outcomes of a run have the same state."""
     task: str
     """The id of the task."""
     trigger: Trigger

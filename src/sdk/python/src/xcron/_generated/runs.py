@@ -6,6 +6,7 @@ from typing import Literal, NotRequired, TypeAlias, TypedDict
 from .tasks import (
     FailureResolution,
     MissingGroup,
+    RunState,
     Trigger,
     Verdict,
 )
@@ -105,49 +106,6 @@ class FailedQuery(TypedDict):
     """List the runs of every namespace, unless the request or its token specifies a namespace. Defaults to `false`."""
     page_size: NotRequired[int]
     """The maximum number of entries on the page. Defaults to 50."""
-
-
-class Run(TypedDict):
-    """A run of a task."""
-
-    attempts: int
-    """The number of attempts."""
-    cause: NotRequired[str | None]
-    """The details of a TLS, proxy or OAuth failure, such as `certificate_expired`."""
-    due_at: str
-    """When the run was due."""
-    dues: int
-    """How many consecutive due times this entry covers. More than 1 only for skipped runs."""
-    duration_ms: int | None
-    """The time from `started_at` to `ended_at`, or until now, in milliseconds."""
-    ended_at: str | None
-    """When the run got its verdict; null while it is in progress."""
-    excerpt: NotRequired[str | None]
-    """The start of the job's message and output, or else of the last response or error, if it was captured. Requires
-    scope `write`."""
-    fire_id: str | None
-    """The `webhook-id` of the run's callbacks; null if there was no attempt."""
-    namespace: str
-    """The task's namespace."""
-    progress: NotRequired[float | None]
-    """The progress that a running job has last reported, from 0 to 1."""
-    reason: str | None
-    """The reason for the run's verdict, or how its last attempt ended, such as `http_200`, `timeout` or `misfire`.
-    Null for a running job."""
-    retry_at: NotRequired[str | None]
-    """When the next attempt of a retrying run starts."""
-    started_at: str | None
-    """When the run's first attempt started; null if none was recorded."""
-    status: RunStatus
-    """Whether the run is in progress."""
-    target: str | None
-    """The scheme, host and port of the callback. Null if the run ended because its task was deleted."""
-    task: str
-    """The task's id. The task may no longer exist."""
-    trigger: Trigger
-    """How the run was started."""
-    verdict: Verdict | None
-    """The final result; null while the run is in progress."""
 
 
 class RunQuery(TypedDict):
@@ -254,6 +212,9 @@ class Attempt(TypedDict):
     """Why there was no response, if `callback.capture` kept it."""
     generation: int
     """The value of the attempt's `xcron-generation` header."""
+    job_reason: NotRequired[str | None]
+    """How the long job that the attempt started has ended, such as `job_failed` or `heartbeat_lost`, if that is
+    known."""
     late_report: NotRequired[AttemptReport | None]
     """A report that arrived after the run had its outcome. It did not change the verdict."""
     log_index: int
@@ -316,6 +277,8 @@ class FailedFire(TypedDict):
     """The revision of the task that ran."""
     sent: bool
     """Whether any byte of the last attempt may have left the node."""
+    state: NotRequired[RunState | None]
+    """What has become of the run, if its verdict does not say that. All outcomes of a run have the same state."""
     stopping: NotRequired[bool]
     """Whether the run's job must stop, but has not yet confirmed that it stopped. Absent if false."""
     target: NotRequired[str | None]
@@ -328,18 +291,53 @@ class FailedFire(TypedDict):
     """The final result."""
 
 
-class RunPage(TypedDict):
-    """A page of runs."""
+class Run(TypedDict):
+    """A run of a task."""
 
-    incomplete: NotRequired[list[MissingGroup]]
-    """The groups whose runs are missing from this page."""
-    next_page_token: str | None
-    """The `page_token` of the next page; null on the last one."""
-    runs: list[Run]
-    """The runs. Finished runs are sorted by their end, newest first; the order of the others is stable but
-    arbitrary."""
-    truncated_before: NotRequired[str | None]
-    """Some runs that ended before this time have been removed, because of their age or the size of the list."""
+    attempts: int
+    """The number of attempts."""
+    cause: NotRequired[str | None]
+    """The details of a TLS, proxy or OAuth failure, such as `certificate_expired`."""
+    due_at: str
+    """When the run was due."""
+    dues: int
+    """How many consecutive due times this entry covers. More than 1 only for skipped runs."""
+    duration_ms: int | None
+    """The time from `started_at` to `ended_at`, or until now, in milliseconds."""
+    ended_at: str | None
+    """When the run got its verdict; null while it is in progress."""
+    excerpt: NotRequired[str | None]
+    """The start of the job's message and output, or else of the last response or error, if it was captured. Requires
+    scope `write`."""
+    fire_id: str | None
+    """The `webhook-id` of the run's callbacks; null if there was no attempt."""
+    namespace: str
+    """The task's namespace."""
+    progress: NotRequired[float | None]
+    """The progress that a running job has last reported, from 0 to 1."""
+    reason: str | None
+    """The reason for the run's verdict, or how its last attempt ended, such as `http_200`, `timeout` or `misfire`.
+    Null for a running job."""
+    resolution: NotRequired[FailureResolution | None]
+    """How the run's failure was closed."""
+    retry_at: NotRequired[str | None]
+    """When the next attempt of a retrying run starts."""
+    started_at: str | None
+    """When the run's first attempt started; null if none was recorded."""
+    state: NotRequired[RunState | None]
+    """What has become of a finished run, if its verdict does not say that."""
+    status: RunStatus
+    """Whether the run is in progress."""
+    superseded: NotRequired[bool]
+    """Whether a retry of the run has a newer entry. Absent if false."""
+    target: str | None
+    """The scheme, host and port of the callback. Null if the run ended because its task was deleted."""
+    task: str
+    """The task's id. The task may no longer exist."""
+    trigger: Trigger
+    """How the run was started."""
+    verdict: Verdict | None
+    """The final result; null while the run is in progress."""
 
 
 class Fire(TypedDict):
@@ -381,6 +379,8 @@ class Fire(TypedDict):
     """The revision of the task that ran."""
     sent: bool
     """Whether any byte of the last attempt may have left the node."""
+    state: NotRequired[RunState | None]
+    """What has become of the run, if its verdict does not say that. All outcomes of a run have the same state."""
     stopping: NotRequired[bool]
     """Whether the run's job must stop, but has not yet confirmed that it stopped. Absent if false."""
     trigger: Trigger
@@ -423,6 +423,20 @@ class FailedPage(TypedDict):
     """The `page_token` of the next page; null on the last one."""
 
 
+class RunPage(TypedDict):
+    """A page of runs."""
+
+    incomplete: NotRequired[list[MissingGroup]]
+    """The groups whose runs are missing from this page."""
+    next_page_token: str | None
+    """The `page_token` of the next page; null on the last one."""
+    runs: list[Run]
+    """The runs. Finished runs are sorted by their end, newest first; the order of the others is stable but
+    arbitrary."""
+    truncated_before: NotRequired[str | None]
+    """Some runs that ended before this time have been removed, because of their age or the size of the list."""
+
+
 class FirePage(TypedDict):
     """A page of a task's history."""
 
@@ -432,3 +446,5 @@ class FirePage(TypedDict):
     """The runs that have started and have no verdict yet, newest first. Only the first page has them."""
     next_page_token: str | None
     """The `page_token` of the next page; null on the last one."""
+    resolution: NotRequired[FailureResolution | None]
+    """With `open_failure`: how that failure was closed, if it is no longer open."""

@@ -151,6 +151,22 @@ class MissingGroup(TypedDict):
     """Why the group could not be read."""
 
 
+RunState: TypeAlias = Literal[
+    "running",
+    "retrying",
+    "stopping",
+    "succeeded",
+    "repaired",
+    "failed",
+    "in_doubt",
+    "resolved",
+    "closed",
+    "skipped",
+    "cancelled",
+]
+"""What has become of a run. `repaired`: it failed, and a retry or another run did its work. `resolved`: a person
+closed it. `closed`: it is one of these two, and its task no longer remembers which. `stopping`: its job has
+not confirmed that it stopped. `in_doubt`: it may have done some or all of its work."""
 Trigger: TypeAlias = Literal["schedule", "manual", "backfill", "redrive", "result"]
 """How a run was started."""
 Verdict: TypeAlias = Literal["delivered", "failed", "skipped", "cancelled"]
@@ -433,6 +449,8 @@ class Outcome(TypedDict):
     """The revision of the task that ran."""
     sent: bool
     """Whether any byte of the last attempt may have left the node."""
+    state: NotRequired[RunState | None]
+    """What has become of the run, if its verdict does not say that. All outcomes of a run have the same state."""
     stopping: NotRequired[bool]
     """Whether the run's job must stop, but has not yet confirmed that it stopped. Absent if false."""
     trigger: Trigger
