@@ -1,5 +1,5 @@
 // A run has one state on every page, and a target's page has its pause and limits. The tests share one node on the
-// test clock. Each has its own namespace, so they run at the same time, and only the setup advances the clock.
+// test clock. Each has its own namespace, and only the setup advances the clock.
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";
@@ -73,7 +73,7 @@ before(async () => {
   for (const id of ORDERS) await create(id, {}, "repaired");
   await create("resolved");
   await create("timed-out", job({ timeout: "2h" }));
-  await create("silent", { ...job({ timeout: "1h", heartbeat: "1m" }), retry: { max_attempts: 2, initial_delay: "1d", max_delay: "1d" } });
+  await create("silent", { ...job({ timeout: "1h", heartbeat: "1m", rerun: true }), retry: { max_attempts: 2, initial_delay: "1d", max_delay: "1d" } });
   await create("stubborn", { retry: { max_attempts: 100, initial_delay: "3m", max_delay: "3m", jitter: "0%" } });
   await post("/v1/clock/advance", { by: "2h1m" });
 
@@ -86,7 +86,7 @@ after(async () => {
   receiver.close();
 });
 
-describe("a run", { concurrency: true, timeout: 600_000 }, () => {
+describe("a run", { timeout: 600_000 }, () => {
   test("that a retry has repaired leaves the open failures, and counts once", async (context) => {
     const page = await open(context, "/runs?namespace=repaired");
     for (const id of ORDERS) fixed.add(id);

@@ -33,7 +33,7 @@ struct Site {
 async fn start_cluster(public_url: &str) -> (Cluster, String) {
     let mut cluster = Cluster::start(NODES).await;
     let token = ends(
-        &format!("token operator --data {}", cluster.data(0).display()),
+        &format!("token operator --secret-file {}", cluster.secret_file().display()),
         0,
         "xcron_",
     );

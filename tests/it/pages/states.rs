@@ -141,7 +141,7 @@ impl Play {
 
         let node = start();
         Self {
-            browser: client_of(&node),
+            browser: client_of(&node).with_cookies(""),
             node,
             shop,
             target,
@@ -355,7 +355,7 @@ async fn a_resolution_keeps_its_note_when_the_run_has_left_the_history() {
 async fn a_failed_notification_is_not_a_failed_run() {
     let (node, sink) = (start(), Sink::start().await);
     let browser = &mut client_of(&node);
-    let callback = json!({"url": sink.url("/ok/"), "on_result": {"url": sink.url("/fail/")}});
+    let callback = json!({"url": sink.url("/ok/"), "on_result": {"url": sink.url("/stop-gone/")}});
     let task = json!({"id": "export", "schedule": {"cron": "0 1 * * *"}, "callback": callback});
     call(browser, Method::POST, "/v1/tasks", task).await;
     node.advance(Duration::from_hours(2)).await.expect("it advances");
