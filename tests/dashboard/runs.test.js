@@ -50,7 +50,7 @@ async function isRunning(id) {
 async function open(context, path) {
   const page = await browser.newPage({ baseURL, locale: "en-US", timezoneId: "UTC" });
   context.after(() => page.close());
-  page.setDefaultTimeout(Number(process.env.PATIENCE_MS ?? 120_000));
+  page.setDefaultTimeout(120_000);
   await page.goto(path);
   return page;
 }
