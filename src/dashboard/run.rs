@@ -491,6 +491,19 @@ impl RunPage<'_> {
         job_ms.max(attempt.took_ms)
     }
 
+    /// [`Self::took_ms`] in words. It is a lower bound for a job that was given up without a final report, unless its
+    /// run ended with it.
+    fn took(&self, attempt: &Attempt) -> String {
+        let was_given_up = matches!(attempt.job_reason.as_deref(), Some("heartbeat_lost" | "job_timeout"));
+        let has_known_end = self
+            .history
+            .job_ends
+            .iter()
+            .any(|(started_at, _)| *started_at == attempt.started_at);
+        let sign = if was_given_up && !has_known_end { "≥ " } else { "" };
+        format!("{sign}{}", elapsed(self.took_ms(attempt)))
+    }
+
     /// When the job that `attempt` started has ended, or else when it last reported.
     fn end_of_job(&self, attempt: &Attempt) -> Option<Timestamp> {
         let reported_at = attempt.report.as_ref().map(|report| report.at);

@@ -56,8 +56,11 @@ async fn a_target_counts_retrying_runs_among_its_errors() {
         "task": "t", "namespace": "shop", "status": "retrying", "reason": "http_503", "fire_id": "f",
         "trigger": "schedule", "dues": 1, "attempts": 2, "due_at": AT,
     });
+    let mut other = run.clone();
+    other["fire_id"] = "g".into();
     let host = FakeHost::new(&[
-        ("status=retrying", 200, &json!({"runs": [run, run]}).to_string()),
+        ("/v1/flows/", 200, r#"{"name":"http://h"}"#),
+        ("status=retrying", 200, &json!({"runs": [run, other]}).to_string()),
         ("/v1/runs", 200, r#"{"runs":[]}"#),
     ]);
 

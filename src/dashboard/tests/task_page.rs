@@ -67,7 +67,10 @@ async fn a_queued_retry_says_that_it_waits_for_the_running_job() {
         "fire_id": "g", "due_at": AT, "trigger": "manual", "run": 0, "attempts": 1, "accepted_at": AT, "deadline": AT,
     }]);
 
-    let page = page_of("/tasks/t/runs/f", &task, &[run("f", "failed", "")], &[]).await;
+    let mut retried = run("f", "failed", "");
+    retried["state"] = "retrying".into();
+
+    let page = page_of("/tasks/t/runs/f", &task, &[retried], &[]).await;
     assert!(page.contains("The retry starts when the task"), "{page}");
 }
 

@@ -277,9 +277,7 @@ impl Play {
             *totals.entry(word).or_default() += 1;
         }
 
-        for path in ["/", "/runs"] {
-            assert_eq!(legend(&self.text(path).await), totals, "{path}: {runs:#?}");
-        }
+        assert_eq!(legend(&self.text("/runs").await), totals, "{runs:#?}");
 
         let target = legend(&self.text(&format!("/flows/target?target={}", self.target)).await);
         let retried_jobs = runs
@@ -311,6 +309,13 @@ async fn every_page_agrees_with_the_receivers_record() {
             play.compare().await;
         }
     }
+
+    // Viewers share the overview's figures for two seconds.
+    let totals = legend(&play.text("/runs").await);
+    eventually("the overview has the same totals", async || {
+        (legend(&play.text("/").await) == totals).then_some(())
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
