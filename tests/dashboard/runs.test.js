@@ -177,7 +177,7 @@ describe("a run", { timeout: 600_000 }, () => {
     await report("chatty", { output: numberedLines(1, 1000) }, "/output");
     const page = await open(context, "/tasks/chatty?namespace=chatty");
     const box = page.locator("#output pre");
-    await page.waitForFunction(() => document.querySelector("#output pre").scrollTop > 0);
+    while ((await box.evaluate((element) => element.scrollTop)) === 0) await sleep(100);
     await box.evaluate((element) => element.scrollTo(0, 0));
 
     await report("chatty", { output: numberedLines(1, 1100) }, "/output");
