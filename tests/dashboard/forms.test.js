@@ -9,7 +9,7 @@ import { after, before, test } from "node:test";
 import axe from "axe-core";
 import { chromium } from "playwright-core";
 
-const { XCRON_BIN, BROWSER, PATIENCE_MS = 120_000 } = process.env;
+const { XCRON_BIN, BROWSER } = process.env;
 const ENGLISH_PHRASE = /[a-z]{2,} [a-z]{2,} [a-z]{2,}/;
 const received = [];
 let node, baseURL, browser, context, page, shop, url;
@@ -78,7 +78,7 @@ before(async () => {
 
   browser = await chromium.launch({ executablePath: BROWSER });
   context = await browser.newContext({ baseURL, locale: "en-US", timezoneId: "Europe/Berlin" });
-  context.setDefaultTimeout(Number(PATIENCE_MS));
+  context.setDefaultTimeout(120_000);
   page = await context.newPage();
   // The browser asks before it leaves unsaved input.
   page.on("dialog", (dialog) => dialog.accept());
