@@ -1,21 +1,22 @@
 //! Detects new tasks in a plan that look like renames of old ones. A task's ledger (its record of which periods, such
 //! as days or months, it has processed) is tied to the task id, so a renamed task could repeat or miss periods.
 
-use std::collections::BTreeMap;
+use std::collections::{HashMap, HashSet};
 
 use futures_util::TryStreamExt;
 
 use crate::apply::manifest::{Body, Item};
 use crate::apply::needs::parents_if_has_period;
 use crate::apply::planner::{Action, Plan};
+use crate::apply::renames::predecessors::{Predecessors, callback_body};
 use crate::values::period_label;
 use xcron_client::{Client, Error};
-use xcron_types::json::RawJson;
-use xcron_types::json::merge::canonical;
 use xcron_types::ledgers::{LedgerEffect, LedgerPreview, RetiredLedger};
 use xcron_types::periods::{PeriodQuery, PeriodState, PeriodStatus};
 use xcron_types::problem::Code;
 use xcron_types::v1::{TaskInfo, TaskPatch, TaskSpec};
+
+mod predecessors;
 
 /// Maximum number of period labels listed in one message.
 const LABELS_SHOWN: usize = 10;
@@ -31,19 +32,22 @@ pub(super) async fn flag_likely_renames(
     deletes_old_tasks: bool,
     plan: &mut Plan,
 ) -> Result<(), Error> {
-    let mut deleted_task_ledgers = LedgerCache::default();
+    let predecessors = Predecessors::new(plan.rename_candidates.values());
+    let needed_ids = ids_that_tasks_need(items);
+    let mut deleted_tasks = None;
+
     for step in plan.steps.iter().filter(|step| step.action == Action::Create) {
         let id = &step.name;
         let Some(Body::Task(new)) = &step.body else { continue };
-        let Some(old) = likeliest_predecessor(&plan.rename_candidates, id, new) else {
+        let Some(old) = predecessors.likeliest(id, new) else {
             // No stored task resembles this one, but the old task may already have been deleted.
-            let objection = objection_from_deleted_tasks(client, id, new, &mut deleted_task_ledgers).await?;
+            let objection = objection_from_deleted_tasks(client, id, new, &mut deleted_tasks).await?;
             plan.objections.extend(objection);
             continue;
         };
 
         let rename = LikelyRename::fetch(client, old, id, new).await?;
-        match rename.find_harm(client, items, deletes_old_tasks).await? {
+        match rename.find_harm(client, &needed_ids, deletes_old_tasks).await? {
             Some(harm) => plan.objections.push(rename.objection(&harm)),
             None => plan.notes.extend(rename.note()),
         }
@@ -51,18 +55,43 @@ pub(super) async fn flag_likely_renames(
     Ok(())
 }
 
-/// The ledgers that the namespace's deleted tasks have left behind. They are fetched when they are first needed.
-#[derive(Default)]
-struct LedgerCache {
-    ledgers: Option<Vec<RetiredLedger>>,
+/// The namespace's deleted tasks that have left a ledger behind.
+struct DeletedTasks {
+    ids: HashSet<String>,
+    /// By `period.first`, the tasks whose periods have not been fetched yet. The next one to fetch is last.
+    unchecked: HashMap<String, Vec<String>>,
+    /// By `period.first`, a task whose periods a new task with that start would repeat, and a description of them.
+    repeated: HashMap<String, (String, String)>,
 }
 
-impl LedgerCache {
-    async fn get_or_fetch(&mut self, client: &Client) -> Result<&[RetiredLedger], Error> {
-        if self.ledgers.is_none() {
-            self.ledgers = Some(client.list_ledgers().items().try_collect().await?);
+impl DeletedTasks {
+    async fn fetch(client: &Client) -> Result<Self, Error> {
+        let ledgers: Vec<RetiredLedger> = client.list_ledgers().items().try_collect().await?;
+
+        let mut unchecked: HashMap<String, Vec<String>> = HashMap::new();
+        for old in ledgers.iter().rev() {
+            let same_start = unchecked.entry(old.content.ledger.first.clone()).or_default();
+            same_start.push(old.id.clone());
         }
-        Ok(self.ledgers.as_deref().unwrap_or_default())
+
+        Ok(Self {
+            ids: ledgers.into_iter().map(|old| old.id).collect(),
+            unchecked,
+            repeated: HashMap::new(),
+        })
+    }
+
+    /// A deleted task that began with the period `first`, and a description of what a new task would repeat of it.
+    async fn find_repeated(&mut self, client: &Client, first: &str) -> Result<Option<&(String, String)>, Error> {
+        while !self.repeated.contains_key(first)
+            && let Some(old_id) = self.unchecked.get_mut(first).and_then(Vec::pop)
+        {
+            let periods = periods_of(client, &old_id).await?;
+            if let Some(harm) = describe_repeated_periods(&periods, Some(first)) {
+                self.repeated.insert(first.to_owned(), (old_id, harm));
+            }
+        }
+        Ok(self.repeated.get(first))
     }
 }
 
@@ -94,7 +123,7 @@ impl<'a> LikelyRename<'a> {
     async fn find_harm(
         &self,
         client: &Client,
-        items_in_files: &[Item],
+        needed_ids: &HashSet<String>,
         deletes_old_task: bool,
     ) -> Result<Option<String>, Error> {
         let new_first = self.new_first_period.as_deref();
@@ -105,7 +134,7 @@ impl<'a> LikelyRename<'a> {
         }
 
         // Tasks that depend on the new task would not wait for the periods that the old task left unfinished.
-        if has_dependent_tasks(items_in_files, self.new_id)
+        if needed_ids.contains(self.new_id)
             && let Some(harm) = describe_abandoned_periods(&self.old_periods, new_first)
         {
             return Ok(Some(harm));
@@ -166,69 +195,47 @@ impl<'a> LikelyRename<'a> {
     }
 }
 
-/// Finds the stored task that the new task `id` resembles most: first by its URL, and then by its body.
-fn likeliest_predecessor<'a>(
-    rename_candidates: &'a BTreeMap<String, TaskInfo>,
-    id: &str,
-    new: &TaskSpec,
-) -> Option<&'a TaskInfo> {
-    let candidates = rename_candidates
-        .values()
-        .filter(|old| is_alike(&old.id, &old.definition, id, new));
-    candidates.max_by_key(|old| {
-        let has_same_url = old.definition.callback.url == new.callback.url;
-        let has_same_body = callback_body(&old.definition) == callback_body(new);
-        (has_same_url, has_same_body)
-    })
-}
-
-/// Whether a task in the files `needs` the task `id`.
-fn has_dependent_tasks(items: &[Item], id: &String) -> bool {
-    items.iter().any(|item| match &item.body {
-        Body::Task(task) => parents_if_has_period(task).is_some_and(|ids| ids.contains(id)),
-        Body::Resource(..) => false,
-    })
+/// The ids that the tasks in the files list in `needs`.
+fn ids_that_tasks_need(items: &[Item]) -> HashSet<String> {
+    let parents = items.iter().filter_map(|item| match &item.body {
+        Body::Task(task) => parents_if_has_period(task),
+        Body::Resource(..) => None,
+    });
+    parents.flatten().collect()
 }
 
 /// Returns the message with which `xcron apply` refuses the new task `id`, if that looks like a renamed deleted task
 /// and would process its periods again. A period is the unit of work of one run, such as the day 2027-03-02.
 ///
 /// All that remains of a deleted task is its ledger, the record of its periods. So the only sign of a rename is that
-/// both tasks have the same `period.first`.
+/// both tasks have the same `period.first`. `deleted_tasks` is fetched when it is first needed.
 async fn objection_from_deleted_tasks(
     client: &Client,
     id: &str,
     new: &TaskSpec,
-    ledger_cache: &mut LedgerCache,
+    deleted_tasks: &mut Option<DeletedTasks>,
 ) -> Result<Option<String>, Error> {
     let Some(first) = &stated_first_period(new) else {
         return Ok(None);
     };
 
-    let old_ledgers = ledger_cache.get_or_fetch(client).await?;
+    let deleted_tasks = match deleted_tasks {
+        Some(fetched) => fetched,
+        None => deleted_tasks.insert(DeletedTasks::fetch(client).await?),
+    };
 
     // A task that is re-created under its old id continues its own ledger, so it is not a rename.
-    if old_ledgers.iter().any(|old| old.id == id) {
+    if deleted_tasks.ids.contains(id) {
         return Ok(None);
     }
 
-    for old in old_ledgers.iter().filter(|old| old.content.ledger.first == *first) {
-        let periods = periods_of(client, &old.id).await?;
-        if let Some(harm) = describe_repeated_periods(&periods, Some(first)) {
-            return Ok(Some(format!(
-                "task {id} looks like a rename of the deleted task {}, and {harm}. Set `period.first` of {id} to the period after \
-                 the last closed one. If the tasks do different work, apply with --force-rename",
-                old.id
-            )));
-        }
-    }
-    Ok(None)
-}
-
-/// The callback's JSON body in canonical form, for comparison. A missing body counts as `{}`, which is what a node
-/// stores.
-fn callback_body(task: &TaskSpec) -> String {
-    canonical(task.callback.body.as_ref().map_or("{}", RawJson::as_str))
+    let Some((old_id, harm)) = deleted_tasks.find_repeated(client, first).await? else {
+        return Ok(None);
+    };
+    Ok(Some(format!(
+        "task {id} looks like a rename of the deleted task {old_id}, and {harm}. Set `period.first` of {id} to the period after \
+         the last closed one. If the tasks do different work, apply with --force-rename"
+    )))
 }
 
 /// Describes the periods that no task would run if a new task replaced the task `old_id`: those from the old task's
@@ -244,22 +251,6 @@ async fn describe_gap(client: &Client, old_id: &str, first: Option<&str>) -> Res
         ))),
         _ => Ok(None),
     }
-}
-
-/// Whether two tasks, each given with its id, have the same period unit and call the same path. Paths that differ
-/// only in the task's own id count as the same.
-fn is_alike(old_id: &str, old: &TaskSpec, new_id: &str, new: &TaskSpec) -> bool {
-    let unit = |task: &TaskSpec| task.period.as_ref().map(|period| period.unit);
-    let old_path = url_path(&old.callback.url);
-    let new_path = url_path(&new.callback.url);
-
-    unit(old) == unit(new) && (old_path == new_path || old_path.replace(old_id, new_id) == new_path)
-}
-
-/// The part of a URL between its host and its query.
-fn url_path(url: &str) -> &str {
-    let without_query = url.split('?').next().unwrap_or_default();
-    without_query.splitn(4, '/').nth(3).unwrap_or_default()
 }
 
 /// Describes the periods that may be repeated if a task starting at `first` replaced the task that has `periods`.
