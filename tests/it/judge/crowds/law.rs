@@ -138,11 +138,11 @@ impl Team {
         }
     }
 
-    /// A restore puts each unfinished period in doubt, which a person must hear of without waiting until it is overdue.
+    /// A restore puts each unfinished period in doubt, so it has failed by the next tick, even if it is not overdue yet.
     pub fn begin_restore(&mut self) {
         for task in self.tasks.values_mut() {
             if task.wave.has_period && task.due_tick <= self.now {
-                task.troubled_from = task.troubled_from.min(self.now);
+                task.troubled_from = task.troubled_from.min(self.now + 1);
             }
         }
     }
