@@ -364,7 +364,8 @@ impl Observations {
         }
 
         // A task that has not recovered keeps its incident open, even if the health report no longer mentions it.
-        let may_be_unlisted = self.namespaces_with_unlisted_tasks.contains(task.id.namespace());
+        let may_be_unlisted =
+            !self.is_report_complete || self.namespaces_with_unlisted_tasks.contains(task.id.namespace());
         let is_unlisted = may_be_unlisted && has_overdue_work();
         observation.is_unrecovered = !self.unreported_subjects.contains(&subject)
             && (is_unlisted || is_unrecovered(state, definition, rule, now_ms));
@@ -417,7 +418,9 @@ impl Observations {
     /// Moves the observation of `subject` into that of a `wider` subject.
     pub(super) fn merge(&mut self, subject: &Subject, wider: Subject) {
         let moved = self.by_subject.remove(subject).unwrap_or_default();
+        let may_be_unread = !self.is_report_complete && moved.is_unrecovered;
         let wider = self.get_or_create(wider);
+        wider.is_unrecovered |= may_be_unread;
         wider.opens_incident |= moved.opens_incident;
         wider.event_summary = moved.last_event().or(wider.event_summary.take());
         wider.findings.extend(moved.findings.iter().cloned());

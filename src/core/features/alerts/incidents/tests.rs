@@ -9,6 +9,7 @@ use crate::features::alerts::message::{AlertMessage, EventCount, EventKind};
 use crate::features::alerts::rule::{Rule, RuleOption};
 use crate::features::alerts::rules::rule_id;
 use crate::features::alerts::successes::Successes;
+use crate::task::TaskView;
 use xcron_types::health::{FindingKind, FindingSeverity, HealthFinding};
 use xcron_types::id::{FireId, TaskKey};
 use xcron_types::json::Timestamp;
@@ -28,6 +29,8 @@ struct Chat {
     log: IncidentLog,
     absent_nodes: Vec<(String, String)>,
     successes: Successes,
+    /// The stored tasks, each of which has overdue work.
+    overdue_tasks: Vec<TaskView>,
     minute: u64,
     quotes_responses: bool,
     is_last_notice_for_team: bool,
@@ -57,6 +60,7 @@ impl Chat {
             log: IncidentLog::default(),
             absent_nodes: Vec::new(),
             successes: Successes::new(),
+            overdue_tasks: Vec::new(),
             minute: 0,
             quotes_responses: false,
             is_last_notice_for_team: false,
@@ -77,8 +81,11 @@ impl Chat {
             evidence.successes = Some(&self.successes);
             evidence.now_ms = self.now_ms();
 
-            let seen = self.log.observe(&evidence);
+            let mut seen = self.log.observe(&evidence);
             let now_ms = self.now_ms();
+            for task in &self.overdue_tasks {
+                seen.add_task(task, self.mailbox.id.rule, now_ms, || true);
+            }
             let mut notice = self.log.review(seen, &self.mailbox, MINUTE_MS, now_ms);
             for entry in notice.iter_mut().flat_map(Notice::detailed_entries) {
                 if let Some(task) = entry

@@ -27,9 +27,17 @@ impl Observations {
         }
     }
 
+    /// Whether the run of an event may be in a part of the report that could not be read. It must then not count as
+    /// finished.
+    fn may_have_left_unread_work(&self, kind: EventKind) -> bool {
+        !self.is_report_complete && matches!(kind, EventKind::Failed | EventKind::Overdue)
+    }
+
     /// Records events of which only the number is known, with a summary such as "3 failed".
     fn add_event_count(&mut self, events: &EventCount) {
+        let may_be_unread = self.may_have_left_unread_work(events.kind);
         let observation = self.get_or_create(Subject::Target(events.target.clone()));
+        observation.is_unrecovered |= may_be_unread;
         observation.opens_incident = true;
         observation
             .causes
@@ -41,11 +49,9 @@ impl Observations {
 
     /// Records `event` as the latest of its task or target, together with its cause.
     fn add_detailed_event(&mut self, evidence: &Evidence<'_>, event: &AlertEvent) {
-        let is_report_complete = self.is_report_complete;
+        let may_be_unread = self.may_have_left_unread_work(event.kind);
         let observation = self.get_or_create(evidence.subject_of(event));
-        // The run may be in the part of the report that could not be read, so it must not count as finished.
-        observation.is_unrecovered |=
-            !is_report_complete && matches!(event.kind, EventKind::Failed | EventKind::Overdue);
+        observation.is_unrecovered |= may_be_unread;
         observation.target = Some(event.target.clone());
         observation.opens_incident = true;
         observation.event = Some(event.clone());

@@ -2,7 +2,9 @@
 //! histories.
 
 use super::*;
+use crate::features::alerts::message::AlertEvent;
 use crate::features::overdue::summary::WorkSummary;
+use crate::task::testing::{cron, task, view};
 use xcron_types::cluster::ClusterProblem;
 
 /// The findings of `count` jobs that became overdue in `minute`.
@@ -109,11 +111,45 @@ fn an_incident_keeps_its_age_when_its_first_task_recovers() {
 
 #[test]
 fn a_count_says_at_least_while_a_part_of_the_report_is_unknown() {
-    let unknown = HealthFinding::new(FindingKind::Unknown, None, "Could not read a group");
-
     let mut chat = Chat::new();
-    chat.pass(1, &[orders(7), unknown]);
+    chat.pass(1, &[orders(7), unreadable_group()]);
     assert!(chat.last().contains("with at least 7 overdue."), "{}", chat.last());
+}
+
+fn unreadable_group() -> HealthFinding {
+    HealthFinding::new(FindingKind::Unknown, None, "Could not read a group")
+}
+
+#[test]
+fn overdue_orders_in_an_unreadable_group_are_not_called_past() {
+    let mut chat = Chat::new();
+    chat.add_event(EventKind::Overdue);
+    chat.pass(1, &[unreadable_group()]);
+    assert!(chat.last().contains("New: "), "{}", chat.last());
+}
+
+#[test]
+fn an_overdue_task_in_an_unreadable_group_is_not_called_past() {
+    let mut chat = Chat::new();
+    let clearing = task("clearing", cron("0 1 * * *", "http://shop/clear"));
+    chat.overdue_tasks.push(view(clearing, START_MS));
+    chat.log.new_events = EventDigest::from(AlertEvent {
+        kind: EventKind::Overdue,
+        at_ms: START_MS,
+        task: "clearing".to_owned(),
+        timezone: None,
+        target: "http://shop".to_owned(),
+        run: None,
+        count: 1,
+        consecutive_failures: 0,
+        elapsed_ms: None,
+        excerpt: String::new(),
+        open_failures: 0,
+        is_prominent: true,
+    });
+
+    chat.pass(1, &[unreadable_group()]);
+    assert!(chat.last().contains("New: clearing"), "{}", chat.last());
 }
 
 #[test]
