@@ -34,6 +34,8 @@ use script::{LAST_TICK, Script, Step, draw};
 const RESTART_TICK: usize = 8;
 const RESTORE_TICK: usize = 13;
 const WORTH_REACHING: &str = "Fail, Repair, named beside hundreds, Worse, restore during an incident, all clear";
+/// These restore a crowd of tasks with periods, of which one is new or the count is inexact.
+const REGRESSION_SEEDS: [u64; 3] = [171, 219, 440];
 
 /// The receivers and the chats of all teams.
 struct Outside(Mutex<Vec<Team>>);
@@ -202,5 +204,5 @@ async fn each_message_names_what_is_new_and_counts_the_rest() {
         nodes_at_once: 6,
         shrink_rounds: 0,
     };
-    judge(draw, play, &FAULTS, WORTH_REACHING, &[], effort).await;
+    judge(draw, play, &FAULTS, WORTH_REACHING, &REGRESSION_SEEDS, effort).await;
 }

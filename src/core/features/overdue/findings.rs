@@ -6,6 +6,7 @@ use crate::features::overdue::assess::Assessment;
 use crate::features::overdue::gone;
 use crate::features::overdue::item::{Cause, UnfinishedWork, command};
 use crate::features::periods::coarse::coarsened;
+use crate::reason::Reason;
 use crate::task::{Delivery, Life, Outcome, Task, Trigger, Verdict};
 use xcron_schedule::local_time;
 use xcron_types::health::{FindingKind, HealthFinding};
@@ -303,9 +304,10 @@ impl Assessment<'_> {
     }
 }
 
-/// When `item` first failed. Its due time stands in if `failure` is that of a retry, or sums up several runs.
+/// When `item` first failed. Its due time stands in if `failure` is that of a retry, or sums up several runs. So it does
+/// after a restore, which fails all unfinished periods at once, old and new alike.
 fn first_failed_ms(item: &UnfinishedWork, failure: &Outcome) -> u64 {
-    if failure.fire.trigger.is_scheduled() && !failure.is_count() {
+    if failure.fire.trigger.is_scheduled() && !failure.is_count() && failure.reason != Reason::Restored {
         failure.at_ms
     } else {
         item.due_ms

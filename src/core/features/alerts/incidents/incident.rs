@@ -172,7 +172,11 @@ impl<'log> Incident<'log> {
         }
 
         let state = self.state(observations, occasion, now_ms);
-        let has_grown = amount_before > 0 && self.reported_amount() > amount_before;
+        // The count of unlisted periods is a lower bound, so it can rise without any new work.
+        let is_count_comparable = !parts.iter().any(EntryPart::has_unlisted_periods);
+        let has_new_task = parts.iter().any(|part| part.is_new_task);
+        let has_grown =
+            amount_before > 0 && self.reported_amount() > amount_before && (is_count_comparable || has_new_task);
         let news = match state {
             EntryState::Failing if !was_open => News::Opened,
             EntryState::Failing if has_news && has_grown => News::Worse,

@@ -54,6 +54,12 @@ impl EntryPart {
         parts
     }
 
+    /// Whether the part counts periods of tasks that the health report has no room to list.
+    pub(super) fn has_unlisted_periods(&self) -> bool {
+        let mut findings = self.observation.findings.iter();
+        findings.any(|finding| finding.task.is_none() && !finding.periods.is_empty())
+    }
+
     pub(super) fn is_task(&self) -> bool {
         self.trouble.subject.is_task()
     }

@@ -39,7 +39,8 @@ impl Trouble {
         for (subject, task) in observation.members.iter().take(MEMBERS_MAX) {
             let digest = subject.digest();
             let is_new = match self.members.remove(&digest).map(|value| known_until_ms(&value)) {
-                None => task.is_new(new_after_ms),
+                // While runs are on hold, a failure opens no incident, but its task is new all the same.
+                None => task.is_new(new_after_ms) || task.began_ms > new_after_ms,
                 Some(None) => true,
                 Some(Some(known_until_ms)) => task.began_ms > known_until_ms.max(new_after_ms),
             };
