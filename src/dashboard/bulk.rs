@@ -97,9 +97,10 @@ fn needs_typed_count(visit: &Visit, action: BulkAction) -> bool {
 
 fn request_from_form(visit: &Visit) -> Result<BulkRequest, PageError> {
     visit.require_identity()?;
-    let action = match visit.fields.get("action").parse() {
-        Ok(action @ (BulkAction::Pause | BulkAction::Resume | BulkAction::Run | BulkAction::Delete)) => action,
-        _ => return Err(visit.unknown_action()),
+    let Ok(action @ (BulkAction::Pause | BulkAction::Resume | BulkAction::Run | BulkAction::Delete)) =
+        visit.fields.get("action").parse()
+    else {
+        return Err(visit.unknown_action());
     };
 
     let mut bulk = BulkRequest::new(filter_of_list(visit)?, action);

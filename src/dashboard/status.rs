@@ -58,6 +58,11 @@ pub(crate) fn is_run(outcome: &Outcome) -> bool {
     outcome.trigger != Trigger::Result && !is_replaced
 }
 
+/// Whether an edit has cancelled a run before its due time, and a later edit has brought that due time back.
+pub(crate) fn is_scheduled_again(outcome: &Outcome, task: &TaskInfo) -> bool {
+    outcome.verdict == Verdict::Cancelled && outcome.attempts == 0 && task.next_due_at == Some(outcome.due_at)
+}
+
 /// Keeps one entry for each run, the first, and drops the entries that are not runs. A manual retry gives its run
 /// another entry with the same id.
 pub(crate) fn distinct_runs<T>(newest_first: impl IntoIterator<Item = T>, outcome: fn(&T) -> &Outcome) -> Vec<T> {

@@ -22,7 +22,7 @@ use crate::periods::{Periods, UNCLOSED_ROWS};
 use crate::recent_runs::RecentRuns;
 use crate::revisions;
 use crate::run_times::RunDuration;
-use crate::status::{is_run, runs_of, tone};
+use crate::status::{is_run, is_scheduled_again, runs_of, tone};
 use crate::times::{Times, zone_of};
 use crate::visit::{PageResult, Visit};
 use xcron_client::Request;
@@ -63,6 +63,8 @@ struct TaskDetails<'a> {
     month: Option<Month>,
     /// `None` if they could not be read.
     revisions: Option<RevisionList>,
+    /// The name of the task's flow or target, if a pause of that holds the task's runs.
+    paused_flow: Option<String>,
 }
 
 impl<'a> TaskDetails<'a> {
@@ -81,6 +83,7 @@ impl<'a> TaskDetails<'a> {
             recent: RecentRuns::default(),
             month: None,
             revisions: None,
+            paused_flow: None,
         }
     }
 
@@ -115,12 +118,38 @@ impl<'a> TaskDetails<'a> {
             self.recent = RecentRuns::read(visit, &self.task).await?;
         }
         self.revisions = revisions::read(visit, &self.task).await;
+        self.paused_flow = self.find_paused_flow().await;
         self.open = failed::open_failures_of(visit, &visit.id).await?;
         if self.periods.is_some() {
             // The list of periods has all other failures.
             self.open.retain(|failure| failure.period.is_none());
         }
         Ok(())
+    }
+
+    /// The task's flow or its target, whichever is paused. The explanation also names a pause, so an error is left out.
+    async fn find_paused_flow(&self) -> Option<String> {
+        let flow = self.task.definition.flow.as_ref().map(ToString::to_string);
+        for name in flow.into_iter().chain(self.target()) {
+            let response = self.v.in_namespace(self.v.api.get_flow(&name)).await;
+            if response.is_ok_and(|flow| flow.paused.is_some()) {
+                return Some(name);
+            }
+        }
+        None
+    }
+
+    /// The scheme, host and port of the callback.
+    fn target(&self) -> Option<String> {
+        let url = Url::parse(&self.task.definition.callback.url).ok()?;
+        Some(url.origin().ascii_serialization())
+    }
+
+    /// The time in a timer's schedule, if its run has since been moved to another time.
+    fn moved_from(&self) -> Option<Timestamp> {
+        let original = self.task.definition.schedule.at?.timestamp()?;
+        let due_at = self.task.next_due_at?;
+        (due_at != original).then_some(original)
     }
 
     /// Whether the task runs all day at short intervals. One with a calendar does not count, because its days differ.
@@ -186,8 +215,7 @@ impl<'a> TaskDetails<'a> {
         if self.task.definition.flow.is_some() {
             return None;
         }
-        let origin = Url::parse(&self.task.definition.callback.url).ok()?.origin();
-        let path = with_parameter("/flows/target", "target", &origin.ascii_serialization());
+        let path = with_parameter("/flows/target", "target", &self.target()?);
         Some(self.v.link_to(path))
     }
 
@@ -255,6 +283,9 @@ pub(crate) async fn page(visit: Arc<Visit>) -> PageResult {
             let mut page = TaskDetails::new(&visit, task);
             page.explanation = Some(explanation);
             page.in_progress = std::mem::take(&mut history.in_progress);
+            history
+                .fires
+                .retain(|fire| !is_scheduled_again(&fire.outcome, &page.task));
             // The API calls a run a "fire". These are the finished ones.
             page.fires = List::of(history);
             page.load_sections().await?;

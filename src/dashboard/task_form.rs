@@ -72,15 +72,7 @@ pub(crate) fn kind_of(schedule: &Schedule) -> &'static str {
 /// The fields that say when a task runs. The selected type decides which of the others are shown.
 fn schedule_fields(visit: &Visit, calendars: &[&str]) -> Vec<Field> {
     vec![
-        Field::new("kind", Kind::ControllingChoice, visit.t("Type"))
-            .omit_from_json()
-            .option("cron", visit.t("On a cron expression"))
-            .option("every", visit.t("At an interval"))
-            .option("fixed_delay", visit.t("With a fixed delay"))
-            .option("at", visit.t("Once, at a time"))
-            .option("after", visit.t("Once, after a delay"))
-            .option("any", visit.t("On several schedules"))
-            .option("manual", visit.t("Only when run by hand")),
+        schedule_type_field(visit),
         Field::new("cron", Kind::Text, visit.t("Cron expression"))
             .json_path("schedule.cron")
             .required()
@@ -144,6 +136,18 @@ fn schedule_fields(visit: &Visit, calendars: &[&str]) -> Vec<Field> {
             .only_if_selected(TYPES_WITH_CRON),
         period_field(visit),
     ]
+}
+
+fn schedule_type_field(visit: &Visit) -> Field {
+    Field::new("kind", Kind::ControllingChoice, visit.t("Type"))
+        .omit_from_json()
+        .option("cron", visit.t("On a cron expression"))
+        .option("every", visit.t("At an interval"))
+        .option("fixed_delay", visit.t("With a fixed delay"))
+        .option("at", visit.t("Once, at a time"))
+        .option("after", visit.t("Once, after a delay"))
+        .option("any", visit.t("On several schedules"))
+        .option("manual", visit.t("Only when run by hand"))
 }
 
 fn period_field(visit: &Visit) -> Field {

@@ -229,7 +229,7 @@ async fn the_body_of_a_new_task_is_sent_byte_for_byte() {
 async fn the_overview_is_not_green_while_it_cannot_see() {
     let (_, page) = FakeHost::new(&[NO_TASKS]).page("GET", "/", "").await;
     assert!(
-        page.contains("Some data could not be loaded") && !page.contains("Everything is on schedule"),
+        page.contains("Some data could not be loaded") && !page.contains("Nothing needs attention"),
         "{page}"
     );
 }

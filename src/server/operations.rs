@@ -132,7 +132,7 @@ impl Operations {
         }
 
         let mut operation = job.snapshot();
-        operation.notes = job.notes.lock().clone();
+        operation.notes.clone_from(&job.notes.lock());
         Some(Report {
             operation,
             is_interrupted: job.is_interrupted(),

@@ -26,9 +26,9 @@ const receiver = createServer(({ headers }, response) => {
   else response.writeHead(fixed.has(task) ? 200 : 503).end();
 });
 
-/** @type {(url: string, body: object) => Promise<void>} */
-async function post(url, body) {
-  const response = await fetch(new URL(url, baseURL), { method: "POST", body: JSON.stringify(body) });
+/** @type {(url: string, body: object, method?: string) => Promise<void>} */
+async function post(url, body, method = "POST") {
+  const response = await fetch(new URL(url, baseURL), { method, body: JSON.stringify(body) });
   assert.ok(response.ok, await response.text());
 }
 
@@ -40,6 +40,15 @@ const runPath = (id, namespace = id) => `/tasks/${id}/runs/${callbacks.get(id)["
 const sees = (page, selector, text) => page.locator(selector).filter({ hasText: text }).first().waitFor();
 const texts = async (page, selector) => (await page.locator(selector).allTextContents()).map((text) => text.trim());
 const numberedLines = (first, last) => Array.from({ length: last - first + 1 }, (_, index) => `line ${first + index} of the ledger\n`).join("");
+
+/** Creates a daily task that is due at `hour`, moves it to noon, and moves it back. */
+async function createAndRollBack(id, hour) {
+  const schedule = { cron: `0 ${hour} * * *`, timezone: "UTC" };
+  fixed.add(id);
+  await create(id, { schedule });
+  await post(`/v1/tasks/${id}?namespace=${id}`, { schedule: { cron: "0 12 * * *" } }, "PATCH");
+  await post(`/v1/tasks/${id}?namespace=${id}`, { schedule }, "PATCH");
+}
 
 /** Waits until the task has a running job. */
 async function isRunning(id) {
@@ -75,6 +84,8 @@ before(async () => {
   await create("timed-out", job({ timeout: "2h" }));
   await create("silent", { ...job({ timeout: "1h", heartbeat: "1m", rerun: true }), retry: { max_attempts: 2, initial_delay: "1d", max_delay: "1d" } });
   await create("stubborn", { retry: { max_attempts: 100, initial_delay: "3m", max_delay: "3m", jitter: "0%" } });
+  await createAndRollBack("came-back", 1);
+  await createAndRollBack("comes-back", 5);
   await post("/v1/clock/advance", { by: "2h1m" });
 
   browser = await chromium.launch({ executablePath: BROWSER });
@@ -131,6 +142,32 @@ describe("a run", { timeout: 600_000 }, () => {
     await sees(page, "#fires .badge", "In doubt");
     await page.goto("/runs?namespace=cancelled");
     assert.deepEqual(await texts(page, "#list .badge"), ["In doubt"]);
+  });
+
+  test("whose due time has come back and succeeded is not shown as cancelled", async (context) => {
+    const page = await open(context, "/tasks/came-back?namespace=came-back");
+    const rows = await texts(page, "#fires tbody tr");
+    assert.ok(rows.some((row) => row.includes("Succeeded")), rows.join());
+    assert.deepEqual(rows.filter((row) => row.includes("01:00:00") && !row.includes("Succeeded")), []);
+  });
+
+  test("whose due time is scheduled again says that it will be sent", async (context) => {
+    const page = await open(context, `/tasks/comes-back/runs/${Date.parse("2100-01-01T05:00:00Z")}?namespace=comes-back`);
+    assert.equal(await page.getByText("scheduled again").count(), 1);
+  });
+
+  test("that its paused target holds says so on its task's page", async (context) => {
+    await post(`/v1/flows/${encodeURIComponent(target)}/pause?namespace=held`, {});
+    await create("held");
+    const page = await open(context, "/tasks/held?namespace=held");
+    assert.deepEqual(await texts(page, "#held"), [`This task’s runs are held, because ${target} is paused.`]);
+  });
+
+  test("that was postponed shows its former time", async (context) => {
+    await create("moved", { schedule: { at: "2100-01-07T08:00:00Z" } });
+    await post("/v1/tasks/moved/touch?namespace=moved", { at: "2100-01-07T09:00:00Z" });
+    const page = await open(context, "/tasks/moved?namespace=moved");
+    assert.match((await texts(page, ".facts"))[0], /09:00:00.*Moved from .*08:00:00/s);
   });
 
   test("names how its job ended, not the response 202", async (context) => {

@@ -128,7 +128,7 @@ async fn later_successes_give_no_all_clear_until_the_failed_day_is_resolved() {
     setup.types("task resolve clearing --note by-hand", 0, "clearing");
     // Viewers share the overview for a few seconds.
     eventually("the all-clear", async || {
-        setup.get("/").await.contains("Everything is on schedule").then_some(())
+        setup.get("/").await.contains("Nothing needs attention").then_some(())
     })
     .await;
     assert!(

@@ -35,10 +35,11 @@ pub fn of_definition(old: &Definition, new: &Definition) -> Vec<String> {
     let mut old_fields = chosen_fields(old);
     let new_fields = chosen_fields(new);
 
-    // Entries that follow the task into another zone are not removed.
+    // A change of zone has its own note, and entries that follow the task into that zone are not removed.
     if let (Some(before), Some(after)) = (&mut old_fields, &new_fields)
         && old_zone != new_zone
     {
+        before.schedule.timezone.clone_from(&after.schedule.timezone);
         if old.bounds.exclude.len() == new.bounds.exclude.len() {
             before.schedule.exclude.clone_from(&after.schedule.exclude);
         }

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 
 use serde::{Deserialize, Serialize};
 
+use crate::features::periods::ledger::PeriodLedger;
 use crate::features::periods::packed::PackedLedger;
 use crate::stored::sections::{Sections, sections};
 use crate::stored::{RecordError, decode, versioned};
@@ -165,13 +166,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
     let sections = &record.sections;
     sections.check(WHAT, SECTIONS)?;
     let (calendar, calendar_ms) = sections.get(WHAT, CALENDAR)?.unzip();
-    let missed_in_doubt_before = sections.get(WHAT, MISSED_IN_DOUBT)?.unwrap_or(0);
-    let unpack = |packed: Box<PackedLedger>| {
-        let mut ledger = packed.unpack();
-        ledger.missed_in_doubt_before = missed_in_doubt_before;
-        ledger
-    };
-    let upgraded = sections.get(WHAT, PACKED_LEDGER)?.map(unpack);
+    let upgraded = decode_packed_ledger(sections, PACKED_LEDGER)?;
     let mut failed: Vec<Outcome> = sections.get(WHAT, FAILED)?.unwrap_or_default();
     if let Some(ledger) = &upgraded {
         failed.extend(ledger.failures());
@@ -188,7 +183,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
         run_bodies: sections.get(WHAT, RUN_BODIES)?.unwrap_or_default(),
         imported_ms: sections.get(WHAT, IMPORTED)?.unwrap_or(0),
         ledger: upgraded.or(sections.get(WHAT, LEDGER)?),
-        retired_ledger: sections.get(WHAT, RETIRED_LEDGER)?.map(unpack),
+        retired_ledger: decode_packed_ledger(sections, RETIRED_LEDGER)?,
         tracking,
         templated: sections.get(WHAT, TEMPLATED)?.unwrap_or_default(),
         repeated: sections.get(WHAT, REPEATED)?.unwrap_or(0),
@@ -235,6 +230,17 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
         overdue: sections.get(WHAT, OVERDUE)?,
         alerted: sections.get(WHAT, ALERTED)?.unwrap_or_default(),
     })
+}
+
+/// Decodes the ledger in the section `number`, together with the part of it that has a section of its own.
+fn decode_packed_ledger(sections: &Sections<'_>, number: u8) -> Result<Option<Box<PeriodLedger>>, RecordError> {
+    let Some(packed) = sections.get::<Box<PackedLedger>>(WHAT, number)? else {
+        return Ok(None);
+    };
+
+    let mut ledger = packed.unpack();
+    ledger.missed_in_doubt_before = sections.get(WHAT, MISSED_IN_DOUBT)?.unwrap_or(0);
+    Ok(Some(ledger))
 }
 
 /// The encoding of [`crate::secondary_index::periodic`], the label of recurring tasks.

@@ -5,6 +5,7 @@
 //! | The run | State |
 //! |---|---|
 //! | was delivered | `succeeded`, or `repaired` if by a manual retry |
+//! | was cancelled in advance, and its due time came back | that of the later run |
 //! | was closed by a person | `resolved` |
 //! | reported success too late | `succeeded` |
 //! | had its work done by a retry or another run | `repaired` |
@@ -83,6 +84,12 @@ impl Outcome {
 impl TaskState {
     /// What has become of the run that had the outcome `ended`.
     pub fn standing(&self, ended: &Outcome) -> RunStanding {
+        if let Some(rescheduled) = self.later_outcome_of_due_time(ended) {
+            return RunStanding {
+                is_superseded: true,
+                ..self.standing(rescheduled)
+            };
+        }
         if !ended.is_undone() {
             return ended.own_state().into();
         }
@@ -96,6 +103,16 @@ impl TaskState {
         };
         standing.is_superseded |= latest.fire != ended.fire || ended.is_unsent_retry();
         standing
+    }
+
+    /// The outcome of the due time that `ended` cancelled in advance, if a later edit has brought that due time back.
+    fn later_outcome_of_due_time(&self, ended: &Outcome) -> Option<&Outcome> {
+        if ended.verdict != Verdict::Cancelled || ended.is_undone() {
+            return None;
+        }
+
+        let mut attempted = self.outcomes.iter().filter(|later| later.attempts > 0);
+        attempted.rfind(|later| later.fire.trigger.is_scheduled() && later.fire.due_ms == ended.fire.due_ms)
     }
 
     /// The newest outcome that the task remembers of the run that had the outcome `ended`. If that is `ended`, the

@@ -98,9 +98,9 @@ codes! {
     CalendarNotFound: 404 "calendar_not_found" "Calendar not found"
         "The namespace has no calendar with this name."
         "`GET /v1/calendars` lists the calendars.";
-    OperationNotFound: 404 "operation_not_found" "Operation not found on this node"
-        "This node has no operation with this id. An operation lives on the node that accepted it, and is lost when that node restarts."
-        "Send the request to that node, or repeat the bulk request.";
+    OperationNotFound: 404 "operation_not_found" "Operation not found"
+        "No node that responds has an operation with this id. An operation lives on the node that accepted it, and is lost when that node restarts."
+        "Repeat the bulk request.";
     NotFound: 404 "not_found" "Path not found"
         "The API has no such path."
         "`/docs` lists all endpoints.";

@@ -101,10 +101,11 @@ async fn bulk(browser: &mut Client, sink: &Sink) {
     )
     .await;
     let (list, mut fields) = (
-        "/tasks?namespace=shop",
-        vec![("action", "delete"), ("label", "odd=1"), ("order", "due")],
+        "/selection?namespace=shop",
+        vec![("scope", "matching"), ("action", "delete"), ("label", "odd=1")],
     );
-    let dry_run = submit(browser, list, &fields).await.0.text();
+    let review = format!("{list}&scope=matching&action=delete&label=odd%3D1");
+    let dry_run = page(browser, &review).await.text();
     let count = value_of(&dry_run, "count");
     fields.extend([("confirm", value_of(&dry_run, "confirm")), ("count", count)]);
     assert_eq!(submit(browser, list, &fields).await.0.status, StatusCode::BAD_REQUEST);
@@ -116,7 +117,7 @@ async fn bulk(browser: &mut Client, sink: &Sink) {
     assert!(
         shows(browser, &operation, "class=\"done\"")
             .await
-            .contains("<dd>50</dd>")
+            .contains("<dd id=\"changed\">50</dd>")
     );
     for (path, status) in [
         ("/tasks/t1?namespace=shop", 404),

@@ -9,7 +9,6 @@ use std::time::Duration;
 use futures_util::{StreamExt, stream};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use tokio::time::Instant;
 
 use crate::router::call::Router;
 use crate::router::dues::Missing;
@@ -145,7 +144,7 @@ impl Router {
         span: CountedMinutes,
     ) -> (Forecast, Vec<Missing>) {
         let total = Mutex::new(Forecast::default());
-        let deadline = Instant::now() + TIME_MAX;
+        let deadline = self.0.clock.monotonic() + TIME_MAX;
 
         let groups: Vec<GroupId> = self.groups().count().iter().collect();
         let counting =
@@ -162,12 +161,12 @@ impl Router {
         group: GroupId,
         namespace: Option<String>,
         span: CountedMinutes,
-        deadline: Instant,
+        deadline: Duration,
         total: &Mutex<Forecast>,
     ) -> Vec<Missing> {
         let mut next = Some(Position::Start);
         while let Some(from) = next.take() {
-            if Instant::now() >= deadline {
+            if self.0.clock.monotonic() >= deadline {
                 total.lock().is_estimate = true;
                 break;
             }

@@ -10599,7 +10599,7 @@ export interface operations {
             400: components["responses"]["Problem400"];
             401: components["responses"]["Problem401"];
             403: components["responses"]["Problem403"];
-            /** @description `operation_not_found`: Operation not found on this node; `not_found`: Path not found */
+            /** @description `operation_not_found`: Operation not found; `not_found`: Path not found */
             404: {
                 headers: {
                     [name: string]: unknown;
@@ -10654,7 +10654,7 @@ export interface operations {
             400: components["responses"]["Problem400"];
             401: components["responses"]["Problem401"];
             403: components["responses"]["Problem403"];
-            /** @description `operation_not_found`: Operation not found on this node; `not_found`: Path not found */
+            /** @description `operation_not_found`: Operation not found; `not_found`: Path not found */
             404: {
                 headers: {
                     [name: string]: unknown;
