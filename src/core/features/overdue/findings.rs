@@ -262,8 +262,13 @@ impl Assessment<'_> {
                 let successes = runs.filter(|run| run.verdict == Verdict::Delivered);
                 let last_success_ms = successes.map(|run| run.at_ms).max();
 
+                // A restore fails all unfinished periods at once, but a task that was overdue is no new trouble.
+                let deadlines = self.unfinished.iter().map(|(_, deadline_ms)| *deadline_ms);
+                let overdue_from_ms = deadlines.min().unwrap_or(u64::MAX);
+
                 // An old failure that nobody has resolved must not hide a new one.
                 let times = items.iter().map(|item| match &item.cause {
+                    Cause::Failed(failure) if failure.reason == Reason::Restored => failure.at_ms.min(overdue_from_ms),
                     Cause::Failed(failure) => first_failed_ms(item, failure),
                     _ => item.due_ms,
                 });
@@ -304,10 +309,9 @@ impl Assessment<'_> {
     }
 }
 
-/// When `item` first failed. Its due time stands in if `failure` is that of a retry, or sums up several runs. So it does
-/// after a restore, which fails all unfinished periods at once, old and new alike.
+/// When `item` first failed. Its due time stands in if `failure` is that of a retry, or sums up several runs.
 fn first_failed_ms(item: &UnfinishedWork, failure: &Outcome) -> u64 {
-    if failure.fire.trigger.is_scheduled() && !failure.is_count() && failure.reason != Reason::Restored {
+    if failure.fire.trigger.is_scheduled() && !failure.is_count() {
         failure.at_ms
     } else {
         item.due_ms
