@@ -360,7 +360,10 @@ fn confirm_non_task_action<'a>(visit: &'a Visit, action: &'a str, name: &'a str)
         submit_url: visit.link_to(submit_path),
         fields: hidden_inputs,
         // A flow is also paused from its target's page.
-        next_page: visit.back().filter(|_| action == "pause-flow").map(str::to_owned),
+        next_page: match action {
+            "pause-flow" => visit.back().map(str::to_owned),
+            _ => None,
+        },
         run: None,
         body: None,
         rollback: None,

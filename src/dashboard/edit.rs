@@ -98,7 +98,7 @@ async fn edits_of(visit: &Visit, task: &TaskInfo) -> Result<Edits, PageError> {
 
     let mut edits = Edits::new(visit, form)?;
     if edits.form.is_edited("timezone") {
-        // The same text now means another instant, so it counts as changed.
+        // A local time in `schedule.at` means another instant in the new zone, so that field counts as changed.
         edits.before = DefinitionText::read(visit, &with_value(edits.before.as_str(), "schedule.at", "0"))?;
     }
     Ok(edits)

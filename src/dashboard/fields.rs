@@ -63,7 +63,7 @@ impl Fields {
         parse(&self.among(query::names::<T>()))
     }
 
-    /// What a form must send to repeat the request. A token is left out, so that no page has it.
+    /// The fields that a form must send to repeat the request. A token is left out, so that no page has it.
     pub(crate) fn posted(&self) -> Vec<(&str, &str)> {
         let pairs = self.0.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         pairs

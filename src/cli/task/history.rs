@@ -127,7 +127,7 @@ const IN_PROGRESS: Table<FireInProgress> = Table {
     if_empty: "",
 };
 
-/// What an entry of the history is. A call to `on_result` only reports a run, so its failure is not the run's.
+/// The noun for an entry of the history. A call to `on_result` only reports a run, so its failure is not the run's.
 fn noun(trigger: Trigger) -> &'static str {
     match trigger {
         Trigger::Result => "result notification",

@@ -116,7 +116,7 @@ impl FoundRuns {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RunList {
     pub found: FoundRuns,
-    /// What has become of the runs that were not delivered, by their index in `found`. Empty during a rolling upgrade.
+    /// The current states of the runs that were not delivered, by their index in `found`. Empty during a rolling upgrade.
     pub standings: BTreeMap<usize, RunStanding>,
     pub missing: Vec<Missing>,
 }

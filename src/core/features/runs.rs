@@ -134,7 +134,7 @@ impl AuxRow for RunRow {
 }
 
 impl RunRow {
-    /// What has become of the run. `task` is the state of its task, unless that is gone.
+    /// The run's current state. `task` is the state of its task, unless that is gone.
     pub fn standing(&self, task: Option<&TaskState>) -> RunStanding {
         match (&self.resolution, task) {
             (Some(resolution), _) => RunStanding::of_resolution(resolution.clone()),

@@ -1,4 +1,4 @@
-//! What has become of a run that has an outcome. Every response takes a run's state from here.
+//! Derives the current state of a run that has an outcome. Every response takes a run's state from here.
 //!
 //! An outcome never changes its verdict, but its run goes on. The first row that applies gives the state:
 //!
@@ -82,7 +82,7 @@ impl Outcome {
 }
 
 impl TaskState {
-    /// What has become of the run that had the outcome `ended`.
+    /// The current state of the run that had the outcome `ended`.
     pub fn standing(&self, ended: &Outcome) -> RunStanding {
         if let Some(rescheduled) = self.later_outcome_of_due_time(ended) {
             return RunStanding {

@@ -10,7 +10,7 @@ use xcron_types::v1::{PeriodUnit, TaskInfo, TaskSpec};
 /// Stands for a task's own id in a path. No URL contains it.
 const OWN_ID: &str = "\0";
 
-/// What a new task may have in common with a stored one.
+/// A combination of properties that a new task may share with a stored one.
 #[derive(PartialEq, Eq, Hash)]
 struct Resemblance {
     unit: Option<Discriminant<PeriodUnit>>,

@@ -23,7 +23,7 @@ pub(super) struct Order {
     pub(super) action: Action,
 }
 
-/// What an operation does to each task.
+/// The change that a bulk operation makes to each task.
 pub(super) enum Action {
     /// Every task gets the same write.
     Uniform(BulkAction, Box<Intent>),
@@ -105,7 +105,7 @@ fn keeping_own_pause(intent: &Intent, view: &TaskView) -> Intent {
 
 /// The permission to carry out an order once.
 pub(super) struct Confirmation {
-    /// What the client sends back. It is checked, not secret: it guards against a wrong filter, not against people.
+    /// The token with which the client confirms the dry run. It guards against a wrong filter, and is no secret.
     pub(super) token: String,
     /// The time of the dry run. Nobody has confirmed anything for tasks that were created later.
     pub(super) counted_ms: u64,

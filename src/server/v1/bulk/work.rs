@@ -130,7 +130,7 @@ impl Work {
                         ));
                     }
                 }
-                // It was deleted meanwhile.
+                // The task was deleted meanwhile.
                 Err(Failed::Rejected(Rejection::NotFound | Rejection::Deleted | Rejection::Reserved { .. })) => {}
                 // An update must start from the edit that someone else has made meanwhile.
                 Err(Failed::Rejected(Rejection::Outdated { .. })) if may_retry => {
@@ -251,7 +251,7 @@ fn pause_after(tries: u32) -> Duration {
     (Duration::from_millis(50) * tries).min(TRY_PAUSE_MAX)
 }
 
-/// What remains to be done for a task once its write has succeeded.
+/// The steps that remain for a task once its write has succeeded.
 #[derive(Default)]
 struct FollowUp {
     is_recurring: bool,
