@@ -35,7 +35,7 @@ const RESTART_TICK: usize = 8;
 const RESTORE_TICK: usize = 13;
 const WORTH_REACHING: &str = "Fail, Repair, named beside hundreds, Worse, restore during an incident, all clear";
 /// These restore a crowd of tasks with periods, of which one is new or the count is inexact.
-const REGRESSION_SEEDS: [u64; 4] = [171, 188, 219, 440];
+const REGRESSION_SEEDS: [u64; 5] = [171, 188, 219, 440, 733];
 
 /// The receivers and the chats of all teams.
 struct Outside(Mutex<Vec<Team>>);

@@ -129,6 +129,12 @@ impl<'log> Incident<'log> {
         is_calm && has_work_left && observations.is_report_complete
     }
 
+    /// Work also goes away without a success, as when its task is deleted.
+    fn has_success_since_failure(&self, observations: &Observations) -> bool {
+        self.reported()
+            .any(|trouble| observations.of(&trouble.subject).last_success_ms > trouble.last_failure_ms)
+    }
+
     /// Whether the chat's last word on the incident is no longer true.
     pub(super) fn needs_notice(&self, observations: &Observations, now_ms: u64) -> bool {
         self.troubles.iter().any(|trouble| trouble.is_news_due(now_ms))
@@ -180,7 +186,13 @@ impl<'log> Incident<'log> {
         let news = match state {
             EntryState::Failing if !was_open => News::Opened,
             EntryState::Failing if has_news && has_grown => News::Worse,
-            EntryState::Stuck if self.works_again(observations, now_ms) => News::RunsSucceed,
+            EntryState::Stuck if self.works_again(observations, now_ms) => {
+                if self.has_success_since_failure(observations) {
+                    News::RunsSucceed
+                } else {
+                    News::Other
+                }
+            }
             _ if has_news || !state.is_open() => News::Other,
             _ => News::None,
         };

@@ -234,6 +234,9 @@ impl Trouble {
                 self.observe_runs(observation, context);
             }
             self.end_instability_if_steady(context.now_ms);
+        } else if !observation.members.is_empty() {
+            // Failures open no incident while runs are on hold, but a notice shows their tasks all the same.
+            self.observe_members(observation, context.new_after_ms, context.now_ms);
         }
         self.observe_recovery(observation, context);
     }

@@ -84,6 +84,14 @@ fn a_failure_after_a_success_is_reported_beside_stuck_runs() {
 }
 
 #[test]
+fn work_that_goes_away_without_a_success_is_not_called_one() {
+    let mut chat = Chat::new();
+    chat.pass(2, &[orders(3), recurring("job")]);
+    chat.pass(18, &[recurring("job")]);
+    assert!(chat.title().starts_with("xcron: job is overdue"), "{}", chat.last());
+}
+
+#[test]
 fn jobs_that_join_a_known_outage_share_one_message_in_ten_minutes() {
     let mut chat = Chat::new();
     let mut findings: Vec<_> = (0..MANY_TROUBLES)
