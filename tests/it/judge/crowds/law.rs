@@ -82,6 +82,8 @@ pub struct Team {
     /// The tick and the text of each message.
     messages: Vec<(usize, String)>,
     steps_taken: usize,
+    /// The tick before a restore, and the number of tasks that are troubled right after that restore.
+    restore: Option<(usize, usize)>,
 }
 
 impl Team {
@@ -112,6 +114,7 @@ impl Team {
             incidents: [None; 2],
             messages: Vec::new(),
             steps_taken: 0,
+            restore: None,
         }
     }
 
@@ -140,11 +143,15 @@ impl Team {
 
     /// A restore puts each unfinished period in doubt, so it has failed by the next tick, even if it is not overdue yet.
     pub fn begin_restore(&mut self) {
+        let mut troubled = 0;
         for task in self.tasks.values_mut() {
-            if task.wave.has_period && task.due_tick <= self.now {
+            let is_in_doubt = task.wave.has_period && task.due_tick <= self.now && task.done_at.is_none();
+            troubled += usize::from(is_in_doubt || task.is_troubled(self.now));
+            if is_in_doubt {
                 task.troubled_from = task.troubled_from.min(self.now + 1);
             }
         }
+        self.restore = Some((self.now, troubled));
     }
 
     /// Records a run of the task, and returns the status of the response.
@@ -258,7 +265,8 @@ impl Team {
         } else if is_repairing {
             (fewest..=most).contains(&count)
         } else {
-            [fewest, most].contains(&count)
+            // A review can also come between a restore and the next tick.
+            [fewest, most].contains(&count) || self.restore == Some((self.now - 1, count))
         };
         if !is_true {
             self.fail(WRONG_COUNT, format_args!("{count} instead of {fewest} to {most}"));

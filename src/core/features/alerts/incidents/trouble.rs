@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::features::alerts::incidents::observation::{Observation, Observations, URGENT_CAUSES};
 use crate::features::alerts::incidents::subject::Subject;
+use crate::features::alerts::message::EventKind;
 
 pub(super) const MINUTE_MS: u64 = 60_000;
 pub(super) const HOUR_MS: u64 = 60 * MINUTE_MS;
@@ -220,14 +221,15 @@ impl Trouble {
 
     /// Updates the trouble from the latest facts, and schedules a notice if the chat does not know them.
     pub(super) fn observe(&mut self, observation: &Observation, context: &ReviewContext<'_>) {
-        if self.stage == Stage::Over && !observation.opens_incident {
+        let opens_incident = observation.opens_incident && !self.is_echo(observation);
+        if self.stage == Stage::Over && !opens_incident {
             return;
         }
         if self.label.is_empty() || observation.label_has_task_name {
             self.label.clone_from(&observation.label);
         }
 
-        if observation.opens_incident {
+        if opens_incident {
             if self.is_health_problem() {
                 self.observe_health_problem(observation, context.now_ms);
             } else {
@@ -239,6 +241,14 @@ impl Trouble {
             self.observe_members(observation, context.new_after_ms, context.now_ms);
         }
         self.observe_recovery(observation, context);
+    }
+
+    /// Whether the observation is only a delayed event about overdue work of a task that was reported, and has finished.
+    fn is_echo(&self, observation: &Observation) -> bool {
+        let Some(event) = &observation.event else { return false };
+        let was_reported = self.subject.is_task() && matches!(self.stage, Stage::ReportedOngoing | Stage::Over);
+        let is_from_before_recovery = Some(event.at_ms) <= self.quiet_since_ms;
+        event.kind == EventKind::Overdue && was_reported && is_from_before_recovery && !observation.is_ongoing()
     }
 
     /// Applies the law: a new failure is news, unless the chat was told that this is failing now, and that is still true.

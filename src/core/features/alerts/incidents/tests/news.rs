@@ -17,6 +17,23 @@ fn jobs(prefix: &str, count: usize, minute: u64) -> Vec<HealthFinding> {
     (0..count).map(job).collect()
 }
 
+fn clearing_is_overdue() -> EventDigest {
+    EventDigest::from(AlertEvent {
+        kind: EventKind::Overdue,
+        at_ms: START_MS,
+        task: "clearing".to_owned(),
+        timezone: None,
+        target: "http://shop".to_owned(),
+        run: None,
+        count: 1,
+        consecutive_failures: 0,
+        elapsed_ms: None,
+        excerpt: String::new(),
+        open_failures: 0,
+        is_prominent: true,
+    })
+}
+
 /// The findings as a health report lists them.
 fn report(parts: &[&[HealthFinding]]) -> Vec<HealthFinding> {
     let mut summary = WorkSummary::default();
@@ -133,20 +150,7 @@ fn an_overdue_task_in_an_unreadable_group_is_not_called_past() {
     let mut chat = Chat::new();
     let clearing = task("clearing", cron("0 1 * * *", "http://shop/clear"));
     chat.overdue_tasks.push(view(clearing, START_MS));
-    chat.log.new_events = EventDigest::from(AlertEvent {
-        kind: EventKind::Overdue,
-        at_ms: START_MS,
-        task: "clearing".to_owned(),
-        timezone: None,
-        target: "http://shop".to_owned(),
-        run: None,
-        count: 1,
-        consecutive_failures: 0,
-        elapsed_ms: None,
-        excerpt: String::new(),
-        open_failures: 0,
-        is_prominent: true,
-    });
+    chat.log.new_events = clearing_is_overdue();
 
     chat.pass(1, &[unreadable_group()]);
     assert!(chat.last().contains("New: clearing"), "{}", chat.last());
@@ -207,4 +211,15 @@ fn a_rule_that_a_team_takes_over_repeats_nothing_about_nodes() {
 
     assert!(chat.is_last_notice_for_team);
     assert!(chat.notices[1..].iter().all(|(_, text)| !text.contains("Node a")));
+}
+
+#[test]
+fn an_overdue_event_that_arrives_after_the_all_clear_is_no_news() {
+    let mut chat = Chat::new();
+    chat.pass(5, &[clearing()]);
+    chat.pass(10, &[]);
+
+    chat.log.new_events = clearing_is_overdue();
+    chat.pass(30, &[]);
+    assert_eq!(chat.minutes(), [0, 10]);
 }
