@@ -23,9 +23,12 @@ const CHORES: &str = ". : break cat cd continue date echo exit export false for 
                       sendmail set sleep source tee trap true ulimit umask unset wait";
 /// Commands whose exit code 1 means "no".
 const TESTS: &str = "[ [[ cmp diff egrep expr fgrep grep nc on_ac_power pgrep pidof ping ps read test which";
+/// Commands that only compute a value, such as a file name, within `$( )`.
+const VALUES: &str = "basename dirname id mktemp nproc pwd readlink realpath seq shuf uname whoami";
 /// The code of a command whose reader has had enough, as before `| head`.
 const BROKEN_PIPE: &str = "141";
 
+const HIDDEN_WORK: &str = "it does work within $( ) or <( ), whose exit code the shell drops";
 const BACKGROUND: &str = "& may start work that the run should wait for, or a daemon";
 const WORK_OR_TEST: &str = "a command before || or in a condition may be work that has failed, or only a test";
 const LATE_TEST: &str = "a test after the work may check its result, or only say \"not today\"";
@@ -210,13 +213,14 @@ fn finds_nothing_with_1(command: &Command<'_>) -> bool {
     }
 }
 
-/// Fails for a command such as `echo "$(dump)"`, whose work has no exit code of its own.
+/// Fails for a command such as `dump $(list-databases)`, which succeeds even if the work within it has failed. In a
+/// test, such a failure only says "no".
 fn refuse_hidden_work(command: &Command<'_>) -> Result<(), &'static str> {
-    if !["", "echo", "printf"].contains(&command.program()) {
+    if answers_of(command).is_some() {
         return Ok(());
     }
 
-    for word in &command.words {
+    for word in command.words.iter().filter(|word| !word.is_literal()) {
         let substitutions = word
             .text
             .split("$(")
@@ -224,8 +228,9 @@ fn refuse_hidden_work(command: &Command<'_>) -> Result<(), &'static str> {
             .chain(word.text.split('`').skip(1).step_by(2));
         for substitution in substitutions {
             let program = file_name(substitution.trim_start().split([' ', ')']).next().unwrap_or_default());
-            if !substitution.starts_with('(') && !is_listed(CHORES, program) && !is_listed(TESTS, program) {
-                return Err("it does work within $( )");
+            let is_work = ![CHORES, TESTS, VALUES].iter().any(|list| is_listed(list, program));
+            if is_work && !substitution.starts_with('(') {
+                return Err(HIDDEN_WORK);
             }
         }
     }

@@ -160,6 +160,8 @@ enum UnclearContent {
     YesOrNo,
     Durations,
     UnreadableDates,
+    /// The table has several such columns, as for one market each.
+    DayTypes,
 }
 
 impl UnclearContent {
@@ -171,6 +173,7 @@ impl UnclearContent {
             Self::YesOrNo => ("yes and no", "holiday, workday, kind"),
             Self::Durations => ("numbers that may be durations", "days, kind"),
             Self::UnreadableDates => ("further dates in another format", "name"),
+            Self::DayTypes => ("kinds of days, as another column has", "kind"),
         };
 
         let Cell {
@@ -226,6 +229,14 @@ pub(super) fn assign_roles<'r>(
             }
             ContentCheck::Unclear(content) => return Err(content.error_message(heading, &cells[0])),
         }
+    }
+
+    let mut with_day_types = columns.iter().filter(|(heading, cells)| {
+        roles[*heading] == Column::Unknown && cells.iter().all(|cell| words::day_type(cell.text).is_some())
+    });
+    let has_chosen_kind = flags.columns.iter().any(|(_, role)| *role == Column::Kind);
+    if let Some((heading, cells)) = with_day_types.nth(usize::from(!has_chosen_kind)) {
+        return Err(UnclearContent::DayTypes.error_message(heading, &cells[0]));
     }
 
     // If no heading announces the holidays' names, look for a column whose cells seem to be names.

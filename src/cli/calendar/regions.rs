@@ -130,7 +130,9 @@ fn region_question(reason: &str, entries: &[Entry]) -> String {
     let all_labels: BTreeSet<&str> = entries.iter().flat_map(region_labels).collect();
     if all_labels.is_empty() {
         // In a file without regions, the only possible `reason` is that `--region` names an unknown one.
-        return format!("{reason}, nor any other: omit --region, or pass --column HEADING=region");
+        return format!(
+            "{reason}, nor any other: omit --region, or pass --column HEADING=region, or HEADING=ignore for each other market's column"
+        );
     }
 
     let mut choices: Vec<&str> = all_labels.into_iter().collect();

@@ -158,6 +158,7 @@ impl<'a> Parser<'a> {
         match token {
             Token::Separator | Token::OnFailure if is_in_test => {}
             Token::Separator | Token::OnFailure => self.add_operator(line, &span),
+            Token::Redirection(_) if text.contains("<(") || text.contains(">(") => return Err(super::HIDDEN_WORK),
             Token::Redirection(_) if text.starts_with('7') => return Err("it uses descriptor 7"),
             Token::Redirection(target) if self.position == Position::AfterGroup => {
                 self.has_redirected_group |= target != "/dev/null" && target.parse::<u8>().is_err();

@@ -83,6 +83,9 @@ fn a_line_whose_failures_may_stay_hidden_cannot_be_strict() {
         "dump & kill $!",
         "curl http://h/?a=1&b=2",
         "echo \"$(dump)\" | mail ops",
+        "for db in $(list); do dump $db | gzip; done",
+        "upload `dump`",
+        "bash -c 'gzip < <(dump)'",
         "sh -c \"dump $DAY | gzip\"",
         "sh -c 'dump | gzip' && upload",
         "dump &> log && upload",
@@ -107,6 +110,7 @@ fn operators_that_are_text_need_nothing() {
         "dump --to \"a|b\" $(date | tr -d ' ') \\; 'a&b$!' >&2;",
         "flock lock psql -c 'vacuum; select now()'",
         "ssh host 'dump | gzip'",
+        "awk '{ print $(NF) }' $(dirname $LOG)/a",
         "dump; tidy $(date +",
     ] {
         assert_eq!(Strictness::of(line, "sh"), Strictness::Needless, "{line}");

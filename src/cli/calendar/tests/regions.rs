@@ -29,6 +29,15 @@ fn a_part_of_a_region_has_the_days_of_the_whole() {
 }
 
 #[test]
+fn a_column_for_each_market_is_a_question() {
+    let file = "Date,NYSE,LSE\n2027-01-01,closed,closed\n2027-01-18,closed,\n2027-03-29,,closed";
+
+    assert!(with_flag(file, "--column LSE=kind").is_err());
+    let question = with_flag(file, "").expect_err("refused");
+    assert!(question.contains("as another column has"), "{question}");
+}
+
+#[test]
 fn a_hyphenated_name_is_not_a_part_of_another_region() {
     asks(
         "date,region\n2027-01-06,Sachsen-Anhalt\n2027-11-17,Sachsen",

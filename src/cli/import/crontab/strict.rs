@@ -38,7 +38,9 @@ impl Answers<'_> {
 
             match (strictness, answer) {
                 (Strictness::Impossible(reason), Some(true)) => {
-                    questions.push(format!("  {place} cannot be strict: {reason}"));
+                    questions.push(format!(
+                        "  {place} cannot be strict, so pass --no-strict or use a script: {reason}"
+                    ));
                 }
                 (_, Some(_)) => command.strict = answer,
                 (Strictness::Needless, None) => {}
