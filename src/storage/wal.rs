@@ -301,6 +301,17 @@ impl Wal {
         Batch(self.clone())
     }
 
+    /// Sets a function that the writer calls on its own thread after it has completed a batch, and before the next batch
+    /// if [`Self::request_feed`] was called. The function submits jobs and reacts to completed ones, which spares
+    /// waking another thread for that. It must be quick, and must not own a handle of this log.
+    pub fn set_feeder(&self, feeder: impl Fn() + Send + Sync + 'static) {
+        self.shared().set_feeder(Arc::new(feeder));
+    }
+
+    pub fn request_feed(&self) {
+        self.shared().request_feed();
+    }
+
     /// Appends entries. The first one gets `first_index`, which must be the index after the last entry. For a group
     /// that never had an entry or a purge it can be any index. The entries can be read as soon as this returns, before
     /// they are durable.

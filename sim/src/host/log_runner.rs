@@ -32,6 +32,7 @@ async fn run(mount: Mount, mut writer: Writer, ended: Ended) {
             None => work.notified().await,
         }
         loop {
+            writer.feed();
             // Entries that arrive during the sync go into the same batch, as on a real disk.
             sleep(mount.sync_time()).await;
             match writer.step(Some(std::time::Duration::ZERO)) {

@@ -1,8 +1,12 @@
-//! The one loop over all groups of a node.
+//! The one engine for all groups of a node.
 //!
 //! A turn collects the work of every group that has some. That becomes one batch for the log, one frame for each peer, and one
 //! call of the applier, so the number of groups costs little. A turn never waits for more work, the disk or the network.
 //! Started by `groups.rs`. See doc/design/replication.md#the-raft-engine.
+//!
+//! Two threads take turns. The *loop* on the runtime takes them for messages and timers. The log's writer takes one before
+//! and after each batch, for new proposals and synced entries, because waking the runtime for those costs more than the
+//! turn. While the writer waits for its disk, the loop's turns append the proposals, so a disk that hangs is noticed.
 //!
 //! Each group has up to four log entries in flight. This makes entries smaller, but with only one in flight, an
 //! operation would wait for up to two fsyncs.
@@ -21,6 +25,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, yield_now};
 use tokio::time::sleep;
 
@@ -44,6 +50,8 @@ struct Engine {
     /// When the next heartbeats are due, and the next look at the timers.
     beat_at: Duration,
     timers_at: Duration,
+    /// When the loop takes its next turn at the latest.
+    alarm_at: Duration,
 }
 
 /// Starts the loop, which runs until its task is aborted. Not `async`, so that the loop is compiled with this crate's optimisation.
@@ -53,7 +61,7 @@ pub(super) fn spawn(shared: Arc<Shared>, slots: Arc<Slots>) -> JoinHandle<()> {
 
 async fn run(shared: Arc<Shared>, slots: Arc<Slots>) {
     let _guard = shared.parts.failure.on_panic("the Raft loop");
-    let mut engine = Engine {
+    let engine = Arc::new(Mutex::new(Engine {
         outbox: Outbox::new(shared.parts.call.clone()),
         shared: shared.clone(),
         slots,
@@ -62,26 +70,52 @@ async fn run(shared: Arc<Shared>, slots: Arc<Slots>) {
         woken: Vec::new(),
         beat_at: Duration::ZERO,
         timers_at: Duration::ZERO,
-    };
-    let (mut alarm, mut alarm_at) = (pin!(sleep(Duration::ZERO)), Duration::ZERO);
-    loop {
-        tokio::select! {
-            biased;
-            () = &mut alarm => alarm_at = Duration::MAX,
-            () = shared.wake.any() => {}
+        alarm_at: Duration::ZERO,
+    }));
+
+    let writers_engine = Arc::downgrade(&engine);
+    let runtime = Handle::current();
+    let failure = shared.parts.failure.clone();
+    shared.parts.wal.set_feeder(move || {
+        if let Some(engine) = writers_engine.upgrade() {
+            let _guard = failure.on_panic("the Raft loop");
+            // A turn may start tasks.
+            let _entered = runtime.enter();
+            engine.lock().take_turn_for_writer();
         }
-        // Requests and frames that have arrived already get into this turn.
+    });
+
+    let mut alarm = pin!(sleep(Duration::ZERO));
+    loop {
+        let has_rung = tokio::select! {
+            biased;
+            () = &mut alarm => true,
+            () = shared.wake.called() => false,
+        };
+        // Frames that have arrived already get into this turn.
         yield_now().await;
+
+        let mut engine = engine.lock();
         engine.take_turn();
-        let next = engine.timers_at.min(engine.outbox.due_at());
-        if next < alarm_at {
-            alarm_at = next;
-            alarm.set(sleep(next.saturating_sub(engine.turn.now)));
+        if has_rung || engine.due_at() < engine.alarm_at {
+            engine.alarm_at = engine.due_at();
+            alarm.set(sleep(engine.alarm_at.saturating_sub(engine.turn.now)));
         }
     }
 }
 
 impl Engine {
+    fn due_at(&self) -> Duration {
+        self.timers_at.min(self.outbox.due_at())
+    }
+
+    fn take_turn_for_writer(&mut self) {
+        self.take_turn();
+        if self.due_at() < self.alarm_at {
+            self.shared.wake.call_loop();
+        }
+    }
+
     fn take_turn(&mut self) {
         let batch = self.shared.parts.wal.batch();
         self.turn.now = self.shared.parts.clock.monotonic();

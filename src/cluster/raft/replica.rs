@@ -182,7 +182,8 @@ impl Replica {
         }
         self.queue.push_back(proposal);
         if self.queue.len() == 1 {
-            self.wake.add(self.id);
+            self.wake.add_for_writer(self.id);
+            self.parts.wal.request_feed();
         }
     }
 

@@ -7,31 +7,46 @@ use xcron_types::id::GroupId;
 
 #[derive(Debug, Default)]
 pub(super) struct Wake {
-    groups: Mutex<Vec<GroupId>>,
-    added: Notify,
+    pending: Mutex<Pending>,
+    loop_called: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Pending {
+    groups: Vec<GroupId>,
+    is_loop_called: bool,
 }
 
 impl Wake {
+    /// Adds a group, and has the engine's loop take a turn.
     pub fn add(&self, group: GroupId) {
-        let mut groups = self.groups.lock();
-        groups.push(group);
-        if groups.len() == 1 {
-            drop(groups);
-            self.added.notify_one();
+        self.add_for_writer(group);
+        self.call_loop();
+    }
+
+    /// Adds a group whose work can wait for the next turn that the log's writer takes.
+    pub fn add_for_writer(&self, group: GroupId) {
+        self.pending.lock().groups.push(group);
+    }
+
+    pub fn call_loop(&self) {
+        let was_called = std::mem::replace(&mut self.pending.lock().is_loop_called, true);
+        if !was_called {
+            self.loop_called.notify_one();
         }
     }
 
-    /// Completes when there is a group. Only one task may wait here.
-    pub async fn any(&self) {
-        while self.groups.lock().is_empty() {
-            self.added.notified().await;
+    /// Completes when the loop must take a turn. Only one task may wait here.
+    pub async fn called(&self) {
+        while !std::mem::take(&mut self.pending.lock().is_loop_called) {
+            self.loop_called.notified().await;
         }
     }
 
     /// Replaces the content of `groups` by those that were added, each of them once.
     pub fn take(&self, groups: &mut Vec<GroupId>) {
         groups.clear();
-        std::mem::swap(groups, &mut self.groups.lock());
+        std::mem::swap(groups, &mut self.pending.lock().groups);
         groups.sort_unstable();
         groups.dedup();
     }

@@ -60,6 +60,23 @@ fn entries_are_readable_before_and_after_they_are_written_and_after_reopening() 
 }
 
 #[test]
+fn the_feeders_jobs_join_the_next_batch_and_it_is_called_again_once_they_are_durable() {
+    let (_files, wal, mut writer, results) = fresh();
+    let acked_at_calls = Arc::new(parking_lot::Mutex::new(Vec::new()));
+    let (handle, calls) = (wal.clone(), acked_at_calls.clone());
+    wal.set_feeder(move || {
+        calls.lock().push(results.acked());
+        if results.acked() == 0 {
+            handle.append(5, 7, vec![bytes("seven")], results.done(0));
+        }
+    });
+
+    wal.request_feed();
+    assert_eq!(writer.step(None), WriterStep::Worked(1));
+    assert_eq!(*acked_at_calls.lock(), [0, 1]);
+}
+
+#[test]
 fn a_probe_leaves_the_log_as_it_was() {
     let (files, wal, mut writer, results) = fresh();
     wal.append(5, 7, vec![bytes("seven")], results.done(0));

@@ -9,7 +9,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use bytes::Bytes;
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::wal::error::WalError;
 use crate::wal::frame::{Kind, Salt};
@@ -23,6 +23,9 @@ use crate::wal::{Options, entry_bytes_max};
 /// Called once with the result of a job; `Ok` means that it is durable. Runs on the writer's thread, or immediately on
 /// the caller's thread if the job is refused. Must be quick and must not block.
 pub type Done = Box<dyn FnOnce(Result<(), WalError>) + Send>;
+
+/// See [`super::Wal::set_feeder`].
+pub type Feeder = Arc<dyn Fn() + Send + Sync>;
 
 /// One submitted operation.
 struct Job {
@@ -62,6 +65,9 @@ struct State {
     closed: bool,
     /// More jobs are about to be submitted.
     is_batching: bool,
+    feeder: Option<Feeder>,
+    /// The feeder has jobs for the next batch.
+    must_feed: bool,
 }
 
 impl Shared {
@@ -73,6 +79,8 @@ impl Shared {
             failure: None,
             closed: false,
             is_batching: false,
+            feeder: None,
+            must_feed: false,
         };
         Self {
             state: Mutex::new(state),
@@ -134,6 +142,17 @@ impl Shared {
         }
     }
 
+    pub(super) fn set_feeder(&self, feeder: Feeder) {
+        self.state.lock().feeder = Some(feeder);
+    }
+
+    pub(super) fn request_feed(&self) {
+        let was_requested = std::mem::replace(&mut self.state.lock().must_feed, true);
+        if !was_requested {
+            self.wake_writer();
+        }
+    }
+
     /// Reads the index under the lock.
     pub(super) fn with_index<T>(&self, look: impl FnOnce(&Index) -> T) -> T {
         look(&self.state.lock().index)
@@ -165,6 +184,14 @@ impl Shared {
         for done in waiting.into_iter().filter_map(|job| job.done) {
             done(Err(error.clone()));
         }
+    }
+}
+
+/// Calls the feeder, without the lock, because the feeder submits jobs.
+fn call_feeder(state: &mut MutexGuard<'_, State>) {
+    state.must_feed = false;
+    if let Some(feeder) = state.feeder.clone() {
+        MutexGuard::unlocked(state, move || feeder());
     }
 }
 
@@ -225,6 +252,11 @@ impl Writer {
         drop(self.shared.on_work.set(Box::new(hook)));
     }
 
+    /// Calls the feeder now. A simulation does that before it lets the time of a sync pass.
+    pub fn feed(&self) {
+        call_feeder(&mut self.shared.state.lock());
+    }
+
     /// Must be called after [`WriterStep::Ended`]. Returns the error if the log has failed.
     pub fn finish(mut self) -> Option<WalError> {
         if self.shared.failure().is_none()
@@ -253,6 +285,9 @@ impl Writer {
         for done in dones {
             done(written.clone());
         }
+        if !idle {
+            self.feed();
+        }
         match written.and_then(|()| self.stream.maintain(idle)) {
             Ok(()) if idle => WriterStep::Idle,
             Ok(()) => WriterStep::Worked(jobs),
@@ -266,7 +301,7 @@ impl Writer {
     /// The next batch. It is empty if no job arrived. `None` at the end.
     fn collect(&self, wait: Option<Duration>) -> Option<Vec<Job>> {
         let mut state = self.shared.state.lock();
-        if state.queue.is_empty() && !state.closed && state.failure.is_none() {
+        if state.queue.is_empty() && !state.must_feed && !state.closed && state.failure.is_none() {
             match wait {
                 Some(wait) if wait.is_zero() => {}
                 Some(wait) => {
@@ -274,6 +309,9 @@ impl Writer {
                 }
                 None => self.shared.wake.wait(&mut state),
             }
+        }
+        if state.must_feed {
+            call_feeder(&mut state);
         }
         if state.failure.is_some() || (state.closed && state.queue.is_empty()) {
             return None;

@@ -273,7 +273,7 @@ impl Replica {
         Box::new(move |result| match result {
             Ok(()) => {
                 synced.fetch_max(number, Ordering::SeqCst);
-                wake.add(group);
+                wake.add_for_writer(group);
             }
             Err(error) => failure.report(error.to_string()),
         })
