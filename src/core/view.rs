@@ -1,9 +1,12 @@
 //! Read access to the replicated state of a group. The store implements it, and decisions and operations read through it.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
-use crate::auxiliary::AuxKey;
+use crate::auxiliary::{AuxKey, AuxRow};
 use crate::directory::Directory;
+use crate::features::alerts::rules::RuleSet;
 use crate::group::digest_of_row;
 use crate::history::KnownRules;
 use crate::stored::{RecordError, encode_state};
@@ -37,6 +40,11 @@ pub trait View {
     /// The value of an auxiliary row.
     fn auxiliary(&self, _key: &AuxKey) -> Result<Option<Bytes>, Self::Error> {
         Ok(None)
+    }
+
+    /// Decodes the row of the alert rules. A view may return a copy that it has decoded earlier.
+    fn decode_alert_rules(&self, bytes: &[u8]) -> Result<Arc<RuleSet>, RecordError> {
+        RuleSet::decode(bytes).map(Arc::new)
     }
 
     /// A cache of the rules by which the group applies operations, if the view keeps one.

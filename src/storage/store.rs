@@ -2,6 +2,7 @@
 //!
 //! Each batch of entries is written atomically and without fsync. After a crash, the log is replayed from the applied
 //! position. Only `fjall_kv` uses fjall; a simulator replaces it by its own [`Kv`].
+mod alert_rules;
 mod auxiliary;
 mod backup;
 mod commits;
@@ -27,6 +28,7 @@ pub mod spool;
 pub mod testing;
 mod verify;
 
+pub use alert_rules::DecodedRules;
 pub use backup::BackupView;
 pub use commits::GroupMeta;
 pub use error::StoreError;

@@ -27,7 +27,7 @@ use crate::raft::wake::Wake;
 use xcron_core::auxiliary::FreezeStage;
 use xcron_core::backup::log::LogSlice;
 use xcron_core::features::calendars::CalendarId;
-use xcron_storage::store::{BackupView, GroupStore};
+use xcron_storage::store::{BackupView, DecodedRules, GroupStore};
 use xcron_types::id::{GroupId, NodeId};
 use xcron_types::limits::PROPOSALS_PER_GROUP_MAX;
 
@@ -49,6 +49,7 @@ pub(super) struct Shared {
     pub parts: Arc<RaftParts>,
     pub wake: Arc<Wake>,
     pub applier: Arc<Applier>,
+    pub decoded_rules: Arc<DecodedRules>,
     pub burst: BurstWatch,
     /// Notified when a leadership of this node has begun or ended.
     pub led_changed: Arc<Notify>,

@@ -87,6 +87,7 @@ impl Groups {
             )),
             parts: Arc::new(parts),
             wake: Arc::default(),
+            decoded_rules: Arc::default(),
             burst: BurstWatch::default(),
             led_changed: Arc::default(),
             led_begun: tokio::sync::Notify::new(),
@@ -241,6 +242,7 @@ impl Groups {
         install::resume(&parts.kv, parts.count, id, &parts.spools, &parts.blocking).await?;
         let (mut store, meta) = GroupStore::open(parts.kv.clone(), parts.count, id)?;
         store.header_keys = parts.header_keys.clone();
+        store.decoded_rules = shared.decoded_rules.clone();
         let machine = Arc::new(Machine::new(store, &meta, parts.wal.clone(), parts.hook.clone())?);
         let (wal, position) = (parts.wal.clone(), machine.position());
         let (log, position) = parts

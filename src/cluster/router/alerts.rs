@@ -10,7 +10,6 @@ use crate::router::call::Router;
 use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
 use crate::router::rpc::{Route, requests};
-use xcron_core::apply::View;
 use xcron_core::auxiliary::{AuxKey, AuxRow};
 use xcron_core::directory::Directory;
 use xcron_core::features::alerts::incidents::IncidentLog;
@@ -90,11 +89,6 @@ pub async fn alert_rows<R: AuxRow>(store: &GroupStore, prefix: &[u8]) -> Result<
 /// Returns the first scan position after `key`: the bytes by which the key is sorted, followed by a zero byte.
 fn position_after(key: &AuxKey) -> Vec<u8> {
     [&key.order[..], &key.home.0, &[0]].concat()
-}
-
-/// Reads the group's copy of the alert rules.
-fn stored_rules(store: &GroupStore) -> Result<RuleSet, StoreError> {
-    Ok(store.row(&RuleSet::row(store.home()))?.unwrap_or_default())
 }
 
 /// Returns the rule set that `op` stores, if a diff can do the same.
@@ -209,7 +203,7 @@ impl AlertCalls for Router {
 }
 
 async fn deliveries(store: &GroupStore, namespace: &str) -> Result<Vec<Delivery>, StoreError> {
-    let rules = stored_rules(store)?;
+    let rules = store.alert_rules()?;
     let mailboxes = alert_rows::<Mailbox>(store, &MailboxId::prefix(namespace)).await?;
     let deliveries = (mailboxes.into_iter()).filter_map(|(_, mailbox)| Delivery::of(mailbox, &rules));
     Ok(deliveries.collect())
@@ -217,11 +211,8 @@ async fn deliveries(store: &GroupStore, namespace: &str) -> Result<Vec<Delivery>
 
 /// Returns an alert rule's unsent messages, followed by its latest sent ones. Empty if the rule does not exist.
 fn messages(store: &GroupStore, namespace: &str, rule_name: &str) -> Result<Vec<KeptMessage>, StoreError> {
-    let RuleSet { rules, .. } = stored_rules(store)?;
-    let rule = rules
-        .iter()
-        .find(|stored| stored.namespace == *namespace && stored.name == *rule_name);
-    let Some(rule) = rule else {
+    let rules = store.alert_rules()?;
+    let Some(rule) = rules.of_namespace(namespace).find(|stored| stored.name == rule_name) else {
         return Ok(Vec::new());
     };
 
@@ -273,7 +264,7 @@ impl Replicas {
     /// task proposes the same rules. So this tries several times.
     async fn propose_rules_as_diff(&self, group: &Group, rules: &RuleSet) -> Result<DiffOutcome, Refusal> {
         for _ in 0..DIFF_ATTEMPTS_MAX {
-            let stored = stored_rules(group.store())?;
+            let stored = group.store().alert_rules()?;
             if stored.version >= rules.version {
                 return Ok(DiffOutcome::AlreadyUpToDate);
             }

@@ -100,8 +100,18 @@ impl WorkIndex {
         Self::ALL.into_iter().chain([Self::recurring()])
     }
 
-    fn recurring() -> Self {
+    pub fn recurring() -> Self {
         Self::Facet(Facet::Label(periodic()))
+    }
+
+    /// Returns a test for the tasks that a search of this index must assess. The recurring tasks with periods are left
+    /// to their own index, because assessing them is most of an idle node's work.
+    pub fn needs_assessment(self) -> fn(&TaskState) -> bool {
+        if self == Self::recurring() {
+            |state| !facets_of(state).any(|facet| facet == Facet::Label(WITH_PERIOD))
+        } else {
+            |_| true
+        }
     }
 
     /// Reads up to `limit` candidates, and returns them with the next cursor (`None` at the end). The due index is read
@@ -226,10 +236,20 @@ impl SurveyedTask {
     /// Loads a task, so that its overdue and failed runs can be assessed. Returns `None` if the task does not exist, or
     /// if its state shows that it has nothing to report.
     pub async fn read(store: &GroupStore, key: TaskKey, now_ms: u64) -> Result<Option<Self>, StoreError> {
+        Self::read_if(store, key, now_ms, |_| true).await
+    }
+
+    /// Like [`Self::read`], but also returns `None` unless the task's state `is_wanted`.
+    pub async fn read_if(
+        store: &GroupStore,
+        key: TaskKey,
+        now_ms: u64,
+        is_wanted: fn(&TaskState) -> bool,
+    ) -> Result<Option<Self>, StoreError> {
         // Callers load many tasks in a row, and store reads are synchronous. Yield now and then, so that the other
         // work on this thread is not delayed.
         tokio::task::coop::consume_budget().await;
-        let Some(state) = store.state(key)? else {
+        let Some(state) = store.state(key)?.filter(is_wanted) else {
             return Ok(None);
         };
 

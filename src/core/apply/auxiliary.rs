@@ -8,15 +8,24 @@ use bytes::Bytes;
 use crate::apply::touched::TouchedRow;
 use crate::apply::{Batch, View};
 use crate::auxiliary::{AuxKey, AuxRow};
+use crate::stored::RecordError;
 
 impl<V: View> Batch<'_, V> {
     /// Reads and decodes an auxiliary row, including the changes that this batch has made so far.
     pub(crate) fn row<R: AuxRow>(&mut self, key: &AuxKey) -> Result<Option<R>, V::Error> {
+        self.decode_row(key, R::decode)
+    }
+
+    pub(crate) fn decode_row<T>(
+        &mut self,
+        key: &AuxKey,
+        decode: impl FnOnce(&[u8]) -> Result<T, RecordError>,
+    ) -> Result<Option<T>, V::Error> {
         let Some(bytes) = &self.touch_row(key.clone())?.after else {
             return Ok(None);
         };
 
-        match R::decode(bytes) {
+        match decode(bytes) {
             Ok(row) => Ok(Some(row)),
             Err(error) => self.view.unreadable(error).map_or(Ok(None), Err),
         }

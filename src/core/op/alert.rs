@@ -103,7 +103,10 @@ impl AlertOp {
     /// Builds the operation that updates a Raft group's `copy` of the alert rules to `rules`, carrying only the
     /// differences.
     pub fn edit(copy: &RuleSet, rules: &RuleSet) -> Self {
-        let changed = rules.rules.iter().filter(|rule| copy.get(rule.id) != Some(rule));
+        let changed = rules
+            .rules
+            .iter()
+            .filter(|rule| copy.get(rule.id) != Some(rule.as_ref()));
         let removed = copy.rules.iter().filter(|rule| rules.get(rule.id).is_none());
 
         Self::EditRules {

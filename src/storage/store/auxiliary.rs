@@ -1,6 +1,8 @@
 //! Reads a group's auxiliary rows: replicated data outside the tasks, such as responses and listed runs. They are
 //! stored in the table of the secondary indexes, so that they need no new files.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use crate::store::error::StoreError;
@@ -9,8 +11,17 @@ use crate::store::key::{self, Table};
 use crate::store::kv::{Row, Scanned};
 use xcron_core::apply::View;
 use xcron_core::auxiliary::{AuxKey, AuxRow};
+use xcron_core::features::alerts::rules::RuleSet;
 
 impl GroupStore {
+    /// The group's copy of the cluster's alert rules, which may lag behind them.
+    pub fn alert_rules(&self) -> Result<Arc<RuleSet>, StoreError> {
+        match self.auxiliary(&RuleSet::row(self.home()))? {
+            Some(bytes) => self.decoded(self.decode_alert_rules(&bytes)),
+            None => Ok(Arc::default()),
+        }
+    }
+
     pub fn row<R: AuxRow>(&self, key: &AuxKey) -> Result<Option<R>, StoreError> {
         let row = self.auxiliary(key)?.map(|bytes| R::decode(&bytes));
         self.decoded(row.transpose())

@@ -8,9 +8,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use xcron_core::auxiliary::{AuxRow, Freeze, FreezeStage};
+use xcron_core::features::alerts::rules::RuleSet;
 use xcron_core::history::KnownRules;
 
 use crate::header_keys::HeaderKeys;
+use crate::store::alert_rules::DecodedRules;
 use crate::store::commits::{Commits, GroupMeta};
 use crate::store::error::StoreError;
 use crate::store::facet_counts::KnownFacets;
@@ -45,6 +47,8 @@ pub struct GroupStore {
     group: GroupId,
     /// They open the tasks that are read.
     pub header_keys: HeaderKeys,
+    /// Shared by all groups of a node.
+    pub decoded_rules: Arc<DecodedRules>,
     /// Locked during every commit of rows or of the mark. So a new entry before the mark and a change of the mark
     /// cannot happen at the same time. A commit waits for a stalled store, so the runtime never takes this lock.
     mark: Mutex<Mark>,
@@ -101,6 +105,7 @@ impl GroupStore {
             groups,
             group,
             header_keys: HeaderKeys::default(),
+            decoded_rules: Arc::default(),
             low_water_ms: AtomicU64::new(at_ms),
             known_rules: KnownRules::default(),
             prepared: Prepared::default(),
@@ -534,6 +539,10 @@ impl View for GroupStore {
 
     fn auxiliary(&self, key: &AuxKey) -> Result<Option<Bytes>, StoreError> {
         Ok(self.kv.get(Table::Facet, &key::auxiliary(self.group, key))?)
+    }
+
+    fn decode_alert_rules(&self, bytes: &[u8]) -> Result<Arc<RuleSet>, RecordError> {
+        self.decoded_rules.decode(bytes)
     }
 
     fn known_rules(&self) -> Option<&KnownRules> {

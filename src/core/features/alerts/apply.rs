@@ -1,5 +1,7 @@
 //! Applies alert operations. This file raises events, and `apply/relay.rs` moves them towards a channel.
 
+use std::sync::Arc;
+
 use std::iter::repeat_n;
 
 use crate::apply::{Batch, View};
@@ -345,7 +347,7 @@ impl<V: View> Batch<'_, V> {
     fn raise_calendar_expiry(
         &mut self,
         key: TaskKey,
-        rules: &[GroupRule],
+        rules: &[Arc<GroupRule>],
         warning: &str,
         at_ms: u64,
     ) -> Result<Vec<RuleId>, V::Error> {

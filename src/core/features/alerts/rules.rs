@@ -1,6 +1,8 @@
 //! Each Raft group's own copy of the alert rules. The originals are in the directory (the replicated cluster settings).
 //! Replicas never read the directory while they apply log entries, so the rules reach them through their own log.
 
+use std::sync::Arc;
+
 use serde::{Deserialize, Serialize};
 
 use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
@@ -18,8 +20,8 @@ use xcron_types::id::{DEFAULT, TaskId, TaskKey};
 pub struct RuleSet {
     /// The directory revision from which the rules were copied.
     pub version: u64,
-    /// The rules, sorted by id.
-    pub rules: Vec<GroupRule>,
+    /// The rules, sorted by id. They are shared, because an edit copies the set for each group.
+    pub rules: Vec<Arc<GroupRule>>,
 }
 
 impl AuxRow for RuleSet {
@@ -45,7 +47,7 @@ pub struct GroupRule {
 impl RuleSet {
     pub fn of(directory: &Directory) -> Self {
         let rules = directory.rules.iter().map(|(key, rule)| GroupRule::new(key, rule));
-        let mut rules: Vec<GroupRule> = rules.collect();
+        let mut rules: Vec<Arc<GroupRule>> = rules.map(Arc::new).collect();
         rules.sort_by_key(|rule| rule.id);
         Self {
             version: directory.revision,
@@ -64,7 +66,10 @@ impl RuleSet {
     }
 
     pub fn of_namespace<'r>(&'r self, namespace: &'r str) -> impl Iterator<Item = &'r GroupRule> {
-        self.rules.iter().filter(move |rule| rule.namespace == namespace)
+        self.rules
+            .iter()
+            .map(Arc::as_ref)
+            .filter(move |rule| rule.namespace == namespace)
     }
 
     /// Whether `rule` matches the task, and does not leave it to another rule.
@@ -72,7 +77,7 @@ impl RuleSet {
         let takes_task = |other: &GroupRule| {
             other.when.overrides_fallback(&other.channels, &rule.channels) && other.matches(key, state)
         };
-        rule.matches(key, state) && !(rule.when.is_fallback && self.rules.iter().any(takes_task))
+        rule.matches(key, state) && !(rule.when.is_fallback && self.of_namespace(&rule.namespace).any(takes_task))
     }
 
     /// The smallest threshold that any rule sets for the time-based `condition`. `None` if no rule uses the condition.

@@ -54,7 +54,7 @@ impl Assessment<'_> {
 
     /// The alert rules that match the task and report overdue work.
     fn rules_to_notify<'r>(&self, key: TaskKey, rules: &'r RuleSet) -> Vec<&'r GroupRule> {
-        let all_rules = rules.rules.iter();
+        let all_rules = rules.rules.iter().map(AsRef::as_ref);
         all_rules
             .filter(|rule| rule.when.reports_overdue() && rules.applies(rule, key, self.state))
             .collect()

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use parking_lot::Mutex;
 
 use crate::metrics::Metrics;
@@ -11,8 +10,6 @@ use crate::windows::Windows;
 use xcron_cluster::raft::Groups;
 use xcron_cluster::router::{KnownDirectory, Router};
 use xcron_cluster::supervisor::LedGroup;
-use xcron_core::apply::View;
-use xcron_core::auxiliary::AuxRow;
 use xcron_core::directory::Directory;
 use xcron_core::features::alerts::rules::RuleSet;
 use xcron_core::op::Op;
@@ -25,8 +22,6 @@ use xcron_storage::store::StoreError;
 
 /// How often a leader looks for new events and messages while there are rules.
 pub(super) const TICK: Duration = Duration::from_millis(500);
-/// Maximum number of decoded rule sets in the cache.
-const DECODED_RULE_SETS_MAX: usize = 8;
 
 /// The empty key prefix, which selects all rows of a kind.
 pub(super) const ALL_ROWS: &[u8] = &[];
@@ -51,8 +46,6 @@ pub(super) struct Shared {
 
     /// The alert rules from the latest known version of the directory (the replicated cluster settings).
     cluster_rules: Mutex<Arc<RuleSet>>,
-    /// Cache of decoded rule sets, keyed by their stored bytes. Most groups store identical rules.
-    decoded_rules: Mutex<Vec<(Bytes, Arc<RuleSet>)>>,
 }
 
 impl Shared {
@@ -61,7 +54,6 @@ impl Shared {
             parts,
 
             cluster_rules: Mutex::default(),
-            decoded_rules: Mutex::default(),
         }
     }
 
@@ -97,25 +89,7 @@ impl Leader {
     /// Reads the alert rules stored in this Raft group. They are a copy of the cluster-wide rules, and may lag behind
     /// them.
     pub fn rules(&self) -> Result<Arc<RuleSet>, StoreError> {
-        let store = self.group.store();
-        let key = RuleSet::row(store.home());
-        let Some(bytes) = store.auxiliary(&key)? else {
-            return Ok(Arc::default());
-        };
-
-        // Most groups store identical rules, so they share one decoded copy.
-        let mut cache = self.shared.decoded_rules.lock();
-        if let Some((_, rules)) = cache.iter().find(|(cached_bytes, _)| *cached_bytes == bytes) {
-            return Ok(rules.clone());
-        }
-
-        let group = self.group.id();
-        let rules = RuleSet::decode(&bytes).map_err(|error| StoreError::Record { group, error })?;
-        let rules = Arc::new(rules);
-
-        cache.insert(0, (bytes, rules.clone()));
-        cache.truncate(DECODED_RULE_SETS_MAX);
-        Ok(rules)
+        self.group.store().alert_rules()
     }
 
     /// Commits an alert operation, and returns whether it succeeded. Callers need not retry, because a later round

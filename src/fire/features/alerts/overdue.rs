@@ -180,8 +180,7 @@ impl<'l> Search<'l> {
                 self.check_next_page(scan, &mut checker).await?;
             }
         }
-        let further_tasks = self.choose_spot_checks(scans, &checker)?;
-        self.spot_check(further_tasks, &mut checker).await?;
+        self.check_further_tasks(scans, &mut checker).await?;
 
         checker.write_pending_alerts().await;
         self.publish_metric();
@@ -239,7 +238,7 @@ impl<'l> Search<'l> {
 
         let mut findings = Vec::new();
         for entry in entries {
-            if let Some(problems) = checker.check(entry.key).await? {
+            if let Some(problems) = checker.check(entry.key, scan.index).await? {
                 // A task can have entries in several indexes. Only one of them counts, so that the health report does
                 // not show the task twice.
                 let does_entry_count = scan.index.counts(entry, &problems.task);
@@ -257,25 +256,27 @@ impl<'l> Search<'l> {
         Ok(())
     }
 
-    /// Chooses extra tasks to check for overdue work, which the page-by-page `scans` of the indexes would miss or reach
-    /// too late. The search calls this in each of its steps, about once a second.
-    fn choose_spot_checks(
+    /// Checks extra tasks for overdue work, which the page-by-page `scans` of the indexes would miss or reach too late.
+    /// The search calls this in each of its steps, about once a second.
+    async fn check_further_tasks(
         &mut self,
         scans: &[PacedScan],
-        checker: &TaskChecker<'_>,
-    ) -> Result<Vec<TaskKey>, StoreError> {
+        checker: &mut TaskChecker<'_>,
+    ) -> Result<(), StoreError> {
         let limit = self.tasks_per_step().div_ceil(SPOT_CHECK_DIVISOR);
         // Always check some recurring tasks. The scans miss one whose run is waiting for a cancelled job to stop.
-        let mut keys = self.next_recurring_tasks(limit)?;
+        let recurring = self.next_recurring_tasks(limit)?;
+        self.spot_check(recurring, WorkIndex::recurring(), checker).await?;
 
         // A backlog can make one scan take minutes. Meanwhile, check the most urgent tasks directly: those that have
         // been due longest, and those of namespaces that have asked for alerts about overdue work.
         if scans.iter().any(|scan| scan.is_slow(self.step_number)) {
             let oldest = self.tasks_with_oldest_timers(checker.context.now_ms, limit)?;
-            keys.extend(oldest.iter().map(|entry| entry.key));
-            keys.extend(self.next_tasks_of_alerting_namespaces(&checker.rules, limit)?);
+            let mut urgent: Vec<TaskKey> = oldest.iter().map(|entry| entry.key).collect();
+            urgent.extend(self.next_tasks_of_alerting_namespaces(&checker.rules, limit)?);
+            self.spot_check(urgent, WorkIndex::Due, checker).await?;
         }
-        Ok(keys)
+        Ok(())
     }
 
     /// Returns the next page of the group's recurring tasks, starting over after the last. A recurring task's run may
@@ -305,9 +306,14 @@ impl<'l> Search<'l> {
     }
 
     /// Checks tasks for overdue work outside the regular scans, and adds their findings to the health report.
-    async fn spot_check(&self, keys: Vec<TaskKey>, checker: &mut TaskChecker<'_>) -> Result<(), StoreError> {
+    async fn spot_check(
+        &self,
+        keys: Vec<TaskKey>,
+        index: WorkIndex,
+        checker: &mut TaskChecker<'_>,
+    ) -> Result<(), StoreError> {
         for key in keys {
-            let Some(problems) = checker.check(key).await? else {
+            let Some(problems) = checker.check(key, index).await? else {
                 continue;
             };
             for finding in problems.findings {
@@ -410,12 +416,13 @@ impl<'g> TaskChecker<'g> {
 
     /// Checks one task, and adds alerts for its overdue work to the pending ones. Returns the task's problems, or
     /// `None` if it is healthy or does not exist.
-    async fn check(&mut self, key: TaskKey) -> Result<Option<TaskProblems>, StoreError> {
+    async fn check(&mut self, key: TaskKey, index: WorkIndex) -> Result<Option<TaskProblems>, StoreError> {
         if self.pending_alerts.is_full() {
             self.write_pending_alerts().await;
         }
 
-        let Some(task) = SurveyedTask::read(self.group.store(), key, self.context.now_ms).await? else {
+        let reading = SurveyedTask::read_if(self.group.store(), key, self.context.now_ms, index.needs_assessment());
+        let Some(task) = reading.await? else {
             return Ok(None);
         };
         let findings = self.assess_and_queue_alerts(key, &task);
@@ -505,7 +512,7 @@ async fn check_group_before_jump(
 
         // This condition only saves work: a task that is not overdue at 12:00 cannot be overdue at 10:00.
         if forecast.is_overdue_after_jump {
-            checker.check(key).await?;
+            checker.check(key, WorkIndex::Due).await?;
         }
     }
     Ok(next_deadline_ms)

@@ -47,7 +47,7 @@ impl ExpiryWarnings {
 
         // The alert goes to the rules that match a task using the calendar. Finding such tasks is expensive, so search
         // at most once an hour, unless the calendar or the rules have changed.
-        let alert_rules = stored_alert_rules(store)?;
+        let alert_rules = store.alert_rules()?;
         let may_search = self.try_start_search(calendar_version, alert_rules.version, now_ms);
         if !may_search {
             return Ok(());
@@ -133,8 +133,4 @@ async fn matching_tasks(
 
 fn count_tasks_using(store: &GroupStore, calendar: CalendarId) -> Result<u64, StoreError> {
     Ok(store.facet_count(calendar.users())?.tasks)
-}
-
-fn stored_alert_rules(store: &GroupStore) -> Result<RuleSet, StoreError> {
-    Ok(store.row(&RuleSet::row(store.home()))?.unwrap_or_default())
 }

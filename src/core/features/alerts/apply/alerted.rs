@@ -69,7 +69,7 @@ fn forget_conditions_ended_by(outcome: &Outcome, record: &mut AlertMarks) {
 /// Whether any rule limits how long this task may go without a success. Such limits apply only to recurring tasks.
 fn has_no_success_limit(key: TaskKey, state: &TaskState, rules: &RuleSet) -> bool {
     let sets_limit = |rule: &GroupRule| rule.when.no_success_for_ms.is_some() && rule.matches(key, state);
-    state.is_recurring() && rules.rules.iter().any(sets_limit)
+    state.is_recurring() && rules.rules.iter().any(|rule| sets_limit(rule))
 }
 
 /// Records that `rules` have alerted for this task. The conditions that they have reported before stay on record.

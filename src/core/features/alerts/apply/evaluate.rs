@@ -1,6 +1,8 @@
 //! Finds the alert rules that must alert for a task. The task's definition costs a read, so it is read only if a rule
 //! may alert.
 
+use std::sync::Arc;
+
 use crate::apply::{Batch, View};
 use crate::features::alerts::conditions::{self, Finding, UNKNOWN_CREATED_MS};
 use crate::features::alerts::rule::Conditions;
@@ -32,7 +34,7 @@ impl<V: View> Batch<'_, V> {
     pub(super) fn select_alert_rules(
         &self,
         key: TaskKey,
-        rules: &[GroupRule],
+        rules: &[Arc<GroupRule>],
         should_alert: impl Fn(&GroupRule, &TaskState) -> bool,
     ) -> Result<Option<SelectedRules>, V::Error> {
         let Some(state) = self.state_if_loaded(key) else {
@@ -56,7 +58,7 @@ impl<V: View> Batch<'_, V> {
     pub(super) fn evaluate_alert_rules<Condition>(
         &self,
         key: TaskKey,
-        rules: &[GroupRule],
+        rules: &[Arc<GroupRule>],
         met_conditions: impl Fn(&GroupRule, &TaskState, u64) -> Vec<Condition>,
     ) -> Result<Option<TaskFindings<Condition>>, V::Error> {
         let Some(state) = self.state_if_loaded(key) else {
@@ -88,11 +90,11 @@ impl<V: View> Batch<'_, V> {
 /// The task is assumed to have existed since 1970. That can only make it look later than it is, so the result may be a
 /// false alarm, but no alert is missed.
 fn first_rule_that_may_alert<Condition>(
-    rules: &[GroupRule],
+    rules: &[Arc<GroupRule>],
     state: &TaskState,
     met_conditions: &impl Fn(&GroupRule, &TaskState, u64) -> Vec<Condition>,
 ) -> Option<usize> {
-    let may_alert = |rule: &GroupRule| !met_conditions(rule, state, UNKNOWN_CREATED_MS).is_empty();
+    let may_alert = |rule: &Arc<GroupRule>| !met_conditions(rule, state, UNKNOWN_CREATED_MS).is_empty();
     rules.iter().position(may_alert)
 }
 

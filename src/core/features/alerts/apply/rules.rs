@@ -7,14 +7,14 @@ use crate::features::alerts::rules::RuleSet;
 use crate::task::RuleId;
 
 impl<V: View> Batch<'_, V> {
-    /// Returns the alert rules as this Raft group stores them. They are decoded only once for each batch of log
-    /// entries.
+    /// Returns the alert rules as this Raft group stores them. They are read only once for each batch of log entries.
     pub(super) fn alert_rules(&mut self) -> Result<Arc<RuleSet>, V::Error> {
         if let Some(rules) = &self.alert_rules {
             return Ok(rules.clone());
         }
-        let rules = self.row(&RuleSet::row(self.view.home()))?.unwrap_or_default();
-        Ok(self.alert_rules.insert(Arc::new(rules)).clone())
+        let view = self.view;
+        let rules = self.decode_row(&RuleSet::row(view.home()), |bytes| view.decode_alert_rules(bytes))?;
+        Ok(self.alert_rules.insert(rules.unwrap_or_default()).clone())
     }
 
     /// Stores `rules` if they are newer than the group's copy, or if that copy has the version `replaces`. Returns
