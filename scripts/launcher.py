@@ -43,14 +43,14 @@ def until(holds: Callable[[], object], pause: float = 0.1, *, tries: int = 6_000
     raise SystemExit(f"gave up waiting until {what}")
 
 
-def call(api: str, path: str, body: str | None = None, token: str | None = None) -> bytes:
-    """Sends a GET, or a POST if there is a body. Raises OSError unless the response is a success."""
+def call(api: str, path: str, body: str | None = None, token: str | None = None, method: str | None = None) -> bytes:
+    """Sends a request, by default a GET, or a POST if there is a body. Raises OSError unless the response is a success."""
     headers = {} if path.startswith(("/v1", "/readyz")) else {"accept": "text/html"}
     if token:
         headers["authorization"] = f"Bearer {token}"
 
     with closing(http.client.HTTPConnection(api, timeout=120)) as connection:
-        connection.request("POST" if body else "GET", path, body, headers)
+        connection.request(method or ("POST" if body else "GET"), path, body, headers)
         response = connection.getresponse()
         if response.status >= 300:
             raise OSError(f"{path}: {response.status}")

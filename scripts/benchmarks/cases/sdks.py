@@ -73,6 +73,12 @@ def measure(trial: Trial, name: str, command: str) -> Figures:
     return {f"{name}/s": rate, f"{name} CPU us": cpu}
 
 
+def start_redis(trial: Trial) -> None:
+    """Starts the Redis of BullMQ, which syncs each write as a node does."""
+    trial.spawn("redis-server --port 0 --unixsocket redis.sock --appendonly yes --appendfsync always")
+    until((trial.folder / "redis.sock").exists)
+
+
 def typescript(trial: Trial) -> Figures:
     """Creates from Node.js, 256 in flight, beside BullMQ. Needs npm and redis-server. $DATABASE_URL adds pg-boss."""
     client = typescript_client(trial.program, "creates.mjs")
@@ -82,8 +88,7 @@ def typescript(trial: Trial) -> Figures:
     trial.kill()
     if "DATABASE_URL" in os.environ:
         figures |= measure(trial, "pg-boss", f"{client} pg-boss 256")
-    trial.spawn("redis-server --port 0 --unixsocket redis.sock --appendonly yes --appendfsync always")
-    until((trial.folder / "redis.sock").exists)
+    start_redis(trial)
     figures |= measure(trial, "BullMQ", f"{client} bullmq 256")
     return figures | {"xcron/BullMQ": figures["xcron/s"] / figures["BullMQ/s"]}
 

@@ -26,11 +26,14 @@ async function connect() {
 const create = await connect();
 let figures = "";
 // The first round warms up.
-for (const ms of [3_000, 4_000]) {
+for (const total of [50_000, 100_000]) {
   const [began, cpuBefore] = [Date.now(), process.cpuUsage()];
   let count = 0;
   const caller = async () => {
-    for (; Date.now() < began + ms; count++) await create(randomUUID());
+    while (count < total) {
+      count++;
+      await create(randomUUID());
+    }
   };
   await Promise.all(Array.from({ length: Number(callers) }, caller));
   const { user, system } = process.cpuUsage(cpuBefore);
