@@ -232,8 +232,6 @@ struct Inner {
     suspects: SuspectTargets,
     /// No new fire starts any more.
     is_stopping: AtomicBool,
-    /// Fires of one target that one group may have queued and in flight.
-    per_group_max: usize,
     /// Bytes of prepared rows that one group may have.
     prepared_bytes_max: usize,
 }
@@ -253,11 +251,7 @@ impl Dispatcher {
         // An alert needs a series that is there before anything has happened.
         drop(parts.metrics.not_tried.of(LocalLimit::Files.name()));
         let started_ms = parts.clock.monotonic_ms();
-        // All groups together can fill the permits of a target twice. A few busy groups can do so too.
-        let both = 2 * parts.limits.in_flight_per_target_max;
-        let per_group_max = (both / parts.windows.count().max(1)).max(PER_GROUP_MIN);
         Self(Arc::new(Inner {
-            per_group_max,
             busy_responses,
             prepared_bytes_max: parts.bursts.prepared_bytes / parts.windows.count().max(1),
             outbox: Mutex::new(Outbox::new(parts.bursts.unrecorded_max)),
@@ -328,13 +322,16 @@ impl Dispatcher {
     pub fn per_group_max(&self, target: Target) -> usize {
         let queues = self.0.queues.lock();
         if queues.is_silent(target) {
-            PROBES
-        } else if queues.has_batches(target) {
-            let runs = BATCHES_AT_ONCE * usize::from(BATCHED_RUNS_MAX);
-            self.0.per_group_max.max(runs / self.0.parts.windows.count().max(1))
-        } else {
-            self.0.per_group_max
+            return PROBES;
         }
+
+        // All groups together can fill the flow's limit twice. A few busy groups can do so too.
+        let usual_width = self.0.parts.limits.in_flight_per_target_max;
+        let mut runs = 2 * queues.width(target).unwrap_or(usual_width);
+        if queues.has_batches(target) {
+            runs = runs.max(BATCHES_AT_ONCE * usize::from(BATCHED_RUNS_MAX));
+        }
+        (runs / self.0.parts.windows.count().max(1)).max(PER_GROUP_MIN)
     }
 
     /// Drops the queued fires of a group whose leadership has ended.

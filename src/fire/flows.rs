@@ -196,10 +196,9 @@ impl Keeper {
             .iter()
             .map(|(target, flow)| (*target, flow.pace.map_or(0, at_once)));
         self.parts.dispatcher.limit_connections(connections.collect());
-        let is_counted = |flow: &Flow| flow.pace.is_some_and(|pace| pace.concurrency.is_some());
-        let counted = self.flows.iter().filter(|(_, flow)| is_counted(flow));
-        let counted: BTreeSet<Target> = counted.map(|(target, _)| *target).collect();
-        self.jobs.watch(counted.iter().copied());
+        let concurrency_of = |(target, flow): (&Target, &Flow)| Some((*target, flow.pace?.concurrency? as usize));
+        let counted: BTreeMap<Target, usize> = self.flows.iter().filter_map(concurrency_of).collect();
+        self.jobs.watch(counted.keys().copied());
         self.parts.dispatcher.set_explicit_flows(counted);
         self.parts.dispatcher.limit(&limited);
         if self.parts.clock.frozen().is_some() {

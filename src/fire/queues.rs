@@ -40,6 +40,7 @@ mod health;
 mod share;
 mod slow;
 mod succession;
+mod wide;
 
 pub use allowance::Allowance;
 pub(crate) use capacity::LoadSignal;
@@ -79,6 +80,8 @@ struct FlowQueue<K, T> {
     in_flight: usize,
     /// Of those in flight, how many take a second permit.
     connecting: usize,
+    /// Connections for requests that need no permit (`queues/wide.rs`).
+    reserved: usize,
     record: TrackRecord,
     /// `queues/busy.rs` says which flows have an estimate.
     capacity: Option<Capacity>,
@@ -129,8 +132,8 @@ pub struct Queues<K, T> {
     flow_permits: FastMap<K, u32>,
     /// The flows with limits of their own.
     limited: BTreeSet<K>,
-    /// The flows that have a `concurrency`.
-    explicit: BTreeSet<K>,
+    /// The `concurrency` of each flow that has one.
+    explicit: BTreeMap<K, usize>,
     /// The flows of timers that have items (`queues/child_flows.rs`).
     followers: BTreeMap<K, Parents<K>>,
 }
@@ -163,7 +166,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             permits: 0,
             flow_permits: FastMap::default(),
             limited: BTreeSet::new(),
-            explicit: BTreeSet::new(),
+            explicit: BTreeMap::new(),
             followers: BTreeMap::new(),
         }
     }
@@ -192,6 +195,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             slow: SlowPaths::new(self.slow_limits, self.is_winding_down),
             in_flight: 0,
             connecting: 0,
+            reserved: 0,
             record: TrackRecord::new(self.limits.in_flight_per_target_max),
             capacity: None,
             has_batches: false,
@@ -212,6 +216,9 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             return;
         }
         self.change(target, |queue| queue.waiting.push_back(item));
+        if self.explicit.contains_key(&target) {
+            self.set_width(target, 0);
+        }
     }
 
     /// The next item that may start at the monotonic time `now`. It is in flight until [`Self::finish`] is called for its flow.
@@ -258,11 +265,10 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
 
     /// Records the result of an attempt for the health of its flow. `began` is the monotonic time of its start.
     pub fn record_reaction(&mut self, target: K, reaction: Reaction, began: Duration) {
-        let most = self.limits.in_flight_per_target_max;
         let Some(queue) = self.by_flow.get_mut(&target) else {
             return;
         };
-        queue.record.note(reaction, began, most);
+        queue.record.note(reaction, began);
         // In a burst, most answers change nothing.
         let is_permitted = self.flow_permits.get(&target).is_none_or(|granted| *granted > 0);
         if queue.idle.is_some() || queue.standing_now(is_permitted) != queue.standing {
@@ -382,7 +388,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             return FlowActivity::default();
         };
         let allowed = queue.record.allowed;
-        let is_slowed = allowed < self.limits.in_flight_per_target_max && queue.in_flight >= allowed;
+        let is_slowed = allowed < queue.record.width() && queue.in_flight >= allowed;
         FlowActivity {
             attempts: 0,
             is_failing: false,
@@ -414,7 +420,12 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         queue.map_or((0, 0), |queue| (queue.waiting_count(), queue.in_flight))
     }
 
-    /// The most items that one flow of this namespace can have in flight.
+    /// How many items the flow may have in flight while its target responds. `None` if the flow has no queue.
+    pub(crate) fn width(&self, target: K) -> Option<usize> {
+        self.by_flow.get(&target).map(|queue| queue.record.width())
+    }
+
+    /// The most items that one flow of this namespace can have in flight, unless it is wide.
     pub fn in_flight_max(&self, namespace: &str) -> usize {
         let most = self.limits.in_flight_per_target_max;
         allowance(self.quotas.as_ref(), namespace)
@@ -437,18 +448,26 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             self.idle.remove(&since);
         }
         let (before, waiting, in_flight) = (queue.standing, queue.waiting_count(), queue.in_flight);
-        let slow_before = queue.slow.usage();
+        let slow_before = queue.slow_usage();
         let result = change(queue);
         queue.slow.forget_idle_paths();
-        let mut is_permitted = true;
+        let mut flow_permits = None;
         // Most nodes have no such flow.
         if !self.flow_permits.is_empty()
             && let Some(granted) = self.flow_permits.get_mut(&target)
         {
             *granted = u32::try_from(queue.startable_count()).unwrap_or(u32::MAX).min(*granted);
-            is_permitted = *granted > 0;
+            flow_permits = Some(*granted as usize);
         }
-        let after = queue.stand(is_permitted);
+        let usual_max = self.limits.in_flight_per_target_max;
+        if queue.reserved > 0 || queue.record.width() > usual_max {
+            let space = self.namespaces.get(&queue.owner.namespace);
+            let of_namespace = space.map_or(slow_before, |space| space.slow_usage);
+            let reservable = self.slow_limits.reservable(self.slow_usage, of_namespace, slow_before);
+            let startable = flow_permits.unwrap_or_else(|| queue.startable_count());
+            queue.reserve_connections(startable, usual_max, reservable);
+        }
+        let after = queue.stand(flow_permits != Some(0));
         let name = &queue.owner.namespace;
         if !self.namespaces.contains_key(name) {
             let space = Space::new(allowance(self.quotas.as_ref(), name), after.turn);
@@ -463,7 +482,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             *count = *count + queue.waiting_count() - waiting;
         }
         for usage in [&mut space.slow_usage, &mut self.slow_usage] {
-            usage.recount(slow_before, queue.slow.usage());
+            usage.recount(slow_before, queue.slow_usage());
         }
         for count in [&mut space.in_flight, &mut self.in_flight] {
             *count = *count + queue.in_flight - in_flight;
@@ -490,6 +509,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         match self.by_flow.get_mut(&target) {
             Some(queue) if !queue.record.is_blank() => {
                 queue.record.rest();
+                queue.record.set_width(self.limits.in_flight_per_target_max);
                 queue.capacity = None;
                 queue.offered_batch = None;
                 queue.idle = Some(self.turns);
@@ -521,7 +541,8 @@ impl<K, T> FlowQueue<K, T> {
     }
 
     fn standing_now(&self, is_permitted: bool) -> QueuePosition {
-        let permits = self.in_flight + self.connecting - self.slow.usage().without_permit;
+        let without_permit = self.slow.usage().without_permit.max(self.reserved.min(self.in_flight));
+        let permits = self.in_flight + self.connecting - without_permit;
         let quick_requests = self.in_flight - self.slow.on_known_paths();
         QueuePosition {
             health: self.record.health(),

@@ -140,6 +140,8 @@ pub struct Learned {
     pub was_stale: bool,
     /// The adaptive limit on requests in flight, each of which needs a connection.
     pub connect_limit: Option<usize>,
+    /// Up to how many requests in flight the target is expected to finish a burst sooner. 0 if that is unknown.
+    pub worthwhile_requests: usize,
     /// How long the attempt waited for the adaptive limit. That time makes the run late, and is no part of the request.
     pub waited: Duration,
     /// Whether the attempt was withdrawn because it had waited too long for the adaptive limit.
@@ -336,6 +338,7 @@ pub struct DeliverOptions {
     /// Most idle connections to all targets together. Beyond it, a connection is closed after its request.
     pub idle_total: usize,
     /// Most concurrent name lookups; each needs a file descriptor. At the limit, the oldest lookup ends for a new one.
+    /// It is also the most connections that try two addresses at once.
     pub lookups_max: usize,
     /// Where callbacks may go.
     #[serde(skip)]

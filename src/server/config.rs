@@ -27,6 +27,7 @@ use serde::{Deserialize, Serialize};
 
 use xcron_core::release::{PREVIOUS, RELEASE};
 use xcron_core::retry::{ATTEMPTS_MAX, DELAY_MS_MAX, RetryPolicy};
+use xcron_fire::queues::{QueueLimits, SlowLimits};
 use xcron_outbound::target_rules::{ProxyUrl, TargetRules, Targets};
 use xcron_runtime::networks::Networks;
 use xcron_runtime::open_files::Shares;
@@ -189,7 +190,7 @@ settings! {
     pub struct Fire in "fire." {
         /// Maximum concurrent callbacks across all targets. Unless it is set, callbacks that take over a second may exceed it
         in_flight_max: u32 = 1_024, "COUNT", in 1..=100_000;
-        /// Maximum concurrent callbacks to one target (scheme, host and port). Unless it is set, slow paths may double it
+        /// Maximum concurrent callbacks to one target (scheme, host and port). Unless it is set, a slow receiver gets as many as it can take
         in_flight_per_target_max: u32 = 256, "COUNT", up to in_flight_max;
         /// Timeout for one attempt, from connecting to the end of the response
         #[serde(deserialize_with = "units::millis")]
@@ -318,12 +319,28 @@ pub enum LogFormat {
     Json,
 }
 
+/// A flow gets one connection beyond its permits for so much of `memory_bytes`. A request holds at most 256 KiB.
+const MEMORY_PER_CALLBACK_BYTES: u64 = 256 << 10;
+
 impl Config {
+    pub(crate) fn queue_limits(&self) -> QueueLimits {
+        QueueLimits {
+            in_flight_max: self.fire.in_flight_max as usize,
+            in_flight_per_target_max: self.fire.in_flight_per_target_max as usize,
+        }
+    }
+
     /// What slow callbacks may use in addition to the limits of `fire`. A limit that was set explicitly counts them too.
-    pub(crate) fn slow_limits(&self) -> xcron_fire::queues::SlowLimits {
+    pub(crate) fn slow_limits(&self) -> SlowLimits {
         let unless = |is_chosen: bool, extra: u32| if is_chosen { 0 } else { extra as usize };
-        xcron_fire::queues::SlowLimits {
+        // The nodes of `xcron dev` have no memory budget.
+        let fitting_memory = match self.memory_bytes {
+            0 => u32::MAX,
+            bytes => u32::try_from(bytes / MEMORY_PER_CALLBACK_BYTES).unwrap_or(u32::MAX),
+        };
+        SlowLimits {
             connections_max: unless(self.chose_in_flight_max, self.files.slow),
+            reserved_max: unless(self.chose_in_flight_per_target_max, fitting_memory),
             beyond_flow_max: unless(self.chose_in_flight_per_target_max, self.fire.in_flight_per_target_max),
             aside_max: self.fire.window_tasks_max as usize,
         }

@@ -158,6 +158,8 @@ pub struct ApiState {
     pub searches: Searches,
     /// The setting of the same name; 0: no limit.
     pub requests_per_second: u32,
+    /// The most requests that this node can have in flight for one flow.
+    pub flow_requests_max: usize,
 }
 
 impl fmt::Debug for ApiState {

@@ -453,6 +453,7 @@ impl Node {
             pace: self.dispatcher.pace().clone(),
             searches: self.dispatcher.searches().clone(),
             requests_per_second: self.config.requests_per_second,
+            flow_requests_max: self.config.slow_limits().flow_requests_max(self.config.queue_limits()),
         }
     }
 

@@ -463,6 +463,7 @@ pub(crate) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
         pace: Arc::default(),
         searches: xcron_runtime::searches::Searches::default(),
         requests_per_second: 0,
+        flow_requests_max: 2_000,
     };
     (open(app(state)), readiness)
 }

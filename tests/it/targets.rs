@@ -208,6 +208,29 @@ async fn a_task_that_is_updated_leaves_the_queue_of_its_old_target() {
     );
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flows_concurrency_takes_effect_above_the_usual_limits() {
+    let (place, shop) = (Place::new(), Sink::start().await);
+    let node = place.node().start().await;
+    let flow = shop.url("").replace(':', "%3A").replace('/', "%2F");
+    let limits = json!({ "concurrency": 900 });
+    call(&mut node.client(), Method::PUT, &format!("/v1/flows/{flow}"), limits).await;
+
+    create_all(&node, 1, tasks("price", 1_000, &shop.url("/hang"))).await;
+    shop.wait_for_count(900).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_concurrency_that_the_nodes_cannot_reach_is_refused() {
+    let place = Place::new();
+    let node = place.node().set("fire.in_flight_per_target_max", 100).start().await;
+
+    let limits = json!({ "concurrency": 101 }).to_string();
+    let reply = node.client().request(Method::PUT, "/v1/flows/prices", limits).await;
+    let text = reply.expect("it responds").text();
+    assert!(text.contains("`concurrency` must be at most 100,"), "{text}");
+}
+
 /// A name server in this network namespace. Names that begin with `quick` resolve to loopback, and other queries get no
 /// answer. The receiver shows the other names.
 async fn name_server() -> watch::Receiver<HashSet<Vec<u8>>> {

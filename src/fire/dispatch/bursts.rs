@@ -219,12 +219,13 @@ impl Dispatcher {
     /// quota, and the measured speed of its receiver. Assumes one run per request.
     fn sending_capacity(&self, directory: &Directory, flow_key: &str, search: &BurstSearch) -> Capacity {
         let (namespace, _) = parts_of(flow_key);
+        let in_flight_per_node = self.0.queues.lock().flow_requests_max() as u64;
         Capacity {
             pace: common_pace(directory, &[flow_key.to_owned()], self.now_ms()),
             quota: directory.fire_quota(namespace),
             speed: self.0.flow_statistics.lock().speed(search.flow),
             nodes: search.estimated_node_count(),
-            in_flight_per_node: self.0.parts.limits.in_flight_per_target_max as u64,
+            in_flight_per_node,
             batch_max: 1,
         }
     }

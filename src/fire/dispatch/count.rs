@@ -36,6 +36,18 @@ impl Dispatcher {
         let mut queues = self.0.queues.lock();
         if !matches!(answer, TargetAnswer::None { .. }) {
             queues.note_response_on(target, path, began);
+            let survives_overload = task.retry.is_persistent() && !task.at_most_once;
+            queues.set_width(
+                target,
+                if survives_overload {
+                    learned.worthwhile_requests
+                } else {
+                    0
+                },
+            );
+        }
+        if is_turned_away(&answer) && !learned.was_stale {
+            queues.note_turned_away(target);
         }
         let does_only_path_hang =
             answer.reason() == Reason::None(NoAnswer::Timeout) && queues.does_other_path_respond(target, path, began);
@@ -125,6 +137,15 @@ fn reaction(answer: &TargetAnswer, attempt: u16) -> Option<Reaction> {
         TargetAnswer::None {
             kind: Reset | BadAnswer | BadUrl | Other | NotAllowed,
         } => None,
+    }
+}
+
+/// Whether the attempt has ended as it would at a proxy that has run out of connections.
+fn is_turned_away(answer: &TargetAnswer) -> bool {
+    match answer {
+        TargetAnswer::Status { code, .. } => matches!(code, 429 | 502 | 503),
+        TargetAnswer::None { kind } => matches!(kind, NoAnswer::Reset | NoAnswer::Refused | NoAnswer::ConnectTimeout),
+        TargetAnswer::Rejected { .. } => false,
     }
 }
 

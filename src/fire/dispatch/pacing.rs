@@ -1,7 +1,7 @@
 //! Supplies the inputs of a target's adaptive concurrency limit: the attempt's priority, the number of sending nodes,
 //! and which responses mean that the receiver is busy.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use crate::dispatch::Dispatcher;
@@ -20,8 +20,8 @@ const QUIET_FLOW_MAX: usize = 4;
 const SENDING_NODES_MAX: usize = 16;
 
 impl Dispatcher {
-    /// Sets the flows that have an explicit `concurrency` and are therefore exempt from the adaptive limit.
-    pub(crate) fn set_explicit_flows(&self, flows: BTreeSet<Target>) {
+    /// Sets the `concurrency` of each flow that has one, and is therefore exempt from the adaptive limit.
+    pub(crate) fn set_explicit_flows(&self, flows: BTreeMap<Target, usize>) {
         self.0.queues.lock().set_explicit(flows);
     }
 

@@ -3,7 +3,7 @@
 //! A flow of timers has an estimate from its first run on, unless a person has chosen its `concurrency`. Any other flow
 //! gets one with its first busy response. An idle flow forgets its estimate.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::hash::Hash;
 use std::time::Duration;
 
@@ -11,14 +11,18 @@ use crate::queues::capacity::{Capacity, LoadSignal};
 use crate::queues::{FlowQueue, Queues};
 
 impl<K: Copy + Ord + Hash, T> Queues<K, T> {
-    /// Sets the flows that have a `concurrency`.
-    pub(crate) fn set_explicit(&mut self, flows: BTreeSet<K>) {
+    /// Sets the `concurrency` of each flow that has one.
+    pub(crate) fn set_explicit(&mut self, flows: BTreeMap<K, usize>) {
         let child_flows = self.followers.keys();
         let before: Vec<_> = child_flows
             .map(|flow| (*flow, self.has_configured_concurrency(*flow)))
             .collect();
-        self.explicit = flows;
+        let replaced = std::mem::replace(&mut self.explicit, flows);
 
+        let affected: Vec<K> = replaced.keys().chain(self.explicit.keys()).copied().collect();
+        for flow in affected {
+            self.set_width(flow, 0);
+        }
         for (flow, had_concurrency) in before {
             if self.has_configured_concurrency(flow) != had_concurrency {
                 self.restart_estimate(flow);
@@ -35,10 +39,14 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         self.change(child_flow, |queue| queue.capacity = capacity);
     }
 
-    /// Whether the flow, or the flow `timers-HASH` above it, has a `concurrency`.
+    /// The `concurrency` of the flow, or else of the flow `timers-HASH` above it.
+    pub(super) fn configured_concurrency(&self, flow: K) -> Option<usize> {
+        let inherited = || self.explicit.get(&self.followers.get(&flow)?.timers);
+        self.explicit.get(&flow).or_else(inherited).copied()
+    }
+
     fn has_configured_concurrency(&self, flow: K) -> bool {
-        let parents = self.followers.get(&flow);
-        self.explicit.contains(&flow) || parents.is_some_and(|parents| self.explicit.contains(&parents.timers))
+        self.configured_concurrency(flow).is_some()
     }
 
     /// Whether a `concurrency` or the flow's own estimate replaces the adaptive limit of the flow's target.
@@ -49,7 +57,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         let Some(parents) = self.followers.get(&flow) else {
             return false;
         };
-        self.explicit.contains(&parents.host) || self.capacity(flow).is_some_and(Capacity::sees_queues)
+        self.explicit.contains_key(&parents.host) || self.capacity(flow).is_some_and(Capacity::sees_queues)
     }
 
     fn capacity(&self, flow: K) -> Option<&Capacity> {

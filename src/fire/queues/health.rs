@@ -50,6 +50,10 @@ impl Health {
 pub(super) struct TrackRecord {
     /// Most requests that it may have, as its recent answers allow.
     pub(super) allowed: usize,
+    /// The upper bound of `allowed`.
+    width: usize,
+    /// How wide the flow may become by itself, after its target has failed under more requests.
+    pub(super) tolerated_width: usize,
     /// Requests that may still begin for its last answer.
     pub(super) credit: u8,
     /// Consecutive attempts without an answer.
@@ -64,9 +68,11 @@ pub(super) struct TrackRecord {
 }
 
 impl TrackRecord {
-    pub(super) fn new(allowed: usize) -> Self {
+    pub(super) fn new(width: usize) -> Self {
         Self {
-            allowed,
+            allowed: width,
+            width,
+            tolerated_width: usize::MAX,
             credit: 0,
             silences: 0,
             hung: 0,
@@ -74,6 +80,17 @@ impl TrackRecord {
             is_answering: false,
             answered_began: None,
         }
+    }
+
+    pub(super) fn width(&self) -> usize {
+        self.width
+    }
+
+    /// A flow that its breaker has slowed reaches a greater `width` only answer by answer.
+    pub(super) fn set_width(&mut self, width: usize) {
+        let is_slowed = self.allowed < self.width;
+        self.allowed = if is_slowed { self.allowed.min(width) } else { width };
+        self.width = width;
     }
 
     pub(super) fn health(&self) -> Health {
@@ -104,8 +121,8 @@ impl TrackRecord {
         was_overtaken || reaction == Reaction::RetryTimeout && self.answered_began.is_some()
     }
 
-    /// Additive increase up to `most`, multiplicative decrease.
-    pub(super) fn note(&mut self, reaction: Reaction, began: Duration, most: usize) {
+    /// Additive increase up to the width, multiplicative decrease.
+    pub(super) fn note(&mut self, reaction: Reaction, began: Duration) {
         if matches!(reaction, Reaction::Answer | Reaction::TooMuch) {
             (self.answered_began, self.silences) = (self.answered_began.max(Some(began)), 0);
             (self.answers, self.hung) = (self.answers.saturating_add(1), self.hung.saturating_sub(1));
@@ -117,8 +134,10 @@ impl TrackRecord {
             self.silences = self.silences.saturating_add(1);
         }
         self.allowed = match reaction {
-            Reaction::Answer => (self.allowed + 1).min(most),
-            Reaction::TooMuch | Reaction::Silence | Reaction::RetryTimeout => (self.allowed / 2).max(PROBES.min(most)),
+            Reaction::Answer => (self.allowed + 1).min(self.width),
+            Reaction::TooMuch | Reaction::Silence | Reaction::RetryTimeout => {
+                (self.allowed / 2).max(PROBES.min(self.width))
+            }
         };
     }
 }

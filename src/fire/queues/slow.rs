@@ -35,6 +35,8 @@ const RESPONSE_TRUSTED_FOR: Duration = Duration::from_hours(1);
 pub struct SlowLimits {
     /// Most connections of the node's slow requests that hold no permit.
     pub connections_max: usize,
+    /// How many of those connections wide flows may reserve (`queues/wide.rs`). With 0, no flow becomes wide.
+    pub reserved_max: usize,
     /// Most slow requests of one flow that do not count against its limit.
     pub beyond_flow_max: usize,
     /// Most items of the node that are set aside.
@@ -46,7 +48,7 @@ pub struct SlowLimits {
 pub(super) struct SlowUsage {
     in_flight: usize,
     pub(super) without_permit: usize,
-    connections: usize,
+    pub(super) connections: usize,
     aside: usize,
 }
 
@@ -388,7 +390,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
 }
 
 /// A namespace may use three quarters of what the others leave of `total`.
-fn namespace_share(total: usize, used_by_all: usize, own: usize) -> usize {
+pub(super) fn namespace_share(total: usize, used_by_all: usize, own: usize) -> usize {
     total.saturating_sub(used_by_all - own) * 3 / 4
 }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use reqwest::{Client, redirect, retry};
 use rustls::ClientConfig;
+use tokio::sync::Semaphore;
 use url::{Host, Url};
 
 use crate::deliver::connection::Connection;
@@ -69,6 +70,7 @@ impl Clients {
                 rules: Arc::new(options.targets.clone()),
             },
             proxy: proxy.map(Arc::new),
+            second_sockets: Arc::new(Semaphore::new(options.lookups_max.min(Semaphore::MAX_PERMITS))),
             tls: client_config([options.extra_roots_pem.as_deref(), None], None)?,
             time,
         };

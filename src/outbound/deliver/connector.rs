@@ -13,6 +13,7 @@ use hyper_util::client::legacy::connect::HttpConnector;
 use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
+use tokio::sync::Semaphore;
 use tokio::time::{Sleep, sleep};
 use tokio_rustls::TlsConnector;
 use tower_service::Service;
@@ -37,6 +38,7 @@ pub(super) struct Connector {
     pub(super) names: TargetNames,
     pub(super) proxy: Option<Arc<Proxy>>,
     pub(super) tls: Arc<ClientConfig>,
+    pub(super) second_sockets: Arc<Semaphore>,
     /// The connect timeout.
     pub(super) time: Duration,
 }
@@ -115,7 +117,7 @@ impl Connector {
             }
         }
 
-        let (_address, stream) = race(&direct_addresses, deadline, connect_tcp).await?;
+        let (_address, stream) = race(&direct_addresses, &self.second_sockets, deadline, connect_tcp).await?;
         let bytes_read_ahead = Bytes::new();
         Ok((stream, bytes_read_ahead))
     }
@@ -138,7 +140,7 @@ impl Connector {
             .addresses(&proxy_host, proxy.server.port)
             .await
             .map_err(on_proxy_unreachable)?;
-        let (proxy_address, stream) = race(&proxy_addresses, deadline.as_mut(), connect_tcp)
+        let (proxy_address, stream) = race(&proxy_addresses, &self.second_sockets, deadline.as_mut(), connect_tcp)
             .await
             .map_err(on_proxy_unreachable)?;
 
@@ -156,7 +158,7 @@ impl Connector {
             }
         };
 
-        let (_address, tunnel) = race(addresses, deadline, open_tunnel).await?;
+        let (_address, tunnel) = race(addresses, &self.second_sockets, deadline, open_tunnel).await?;
         Ok(tunnel)
     }
 }

@@ -50,6 +50,8 @@ const QUEUE_SAMPLES_MIN: u64 = 3;
 const BURST_START_REQUESTS: u64 = 2;
 /// After this long without a request, a load limit that was cut returns to its initial value.
 const LOAD_LIMIT_RECOVERY_TIME: Duration = Duration::from_secs(10);
+/// About the most requests that a node sends in a second. Further connections would only wait for its CPU.
+const NODE_REQUESTS_PER_SECOND: u64 = 10_000;
 /// The pause before each trial connection, which is empty and tests whether the target has a free worker.
 pub(super) const TRIAL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -111,6 +113,8 @@ impl RequestClass {
 pub(super) struct InFlightLimits {
     pub(super) current: usize,
     pub(super) after_slow_start: usize,
+    /// More requests than this would only lengthen a queue.
+    pub(super) worthwhile: usize,
 }
 
 /// An admitted request, with the limiter's counters at its admission.
@@ -181,7 +185,25 @@ impl Limiter {
         InFlightLimits {
             current: usize::try_from(requests_max.min(self.slow_start_limit)).unwrap_or(usize::MAX),
             after_slow_start: usize::try_from(requests_max).unwrap_or(usize::MAX),
+            worthwhile: usize::try_from(requests_max.min(self.worthwhile_requests(request_class))).unwrap_or(0),
         }
+    }
+
+    /// Estimates up to how many requests in flight raise the throughput. The load limit does not tell, because it
+    /// allows a queue of seconds, for which a small server's proxy has too few connections.
+    fn worthwhile_requests(&self, request_class: RequestClass) -> u64 {
+        let round = &self.previous_round;
+        let unqueued_time = self.baseline_time.min(round.quickest_response);
+        let timeout_ms = u64::try_from(request_class.timeout.as_millis()).unwrap_or(0);
+        let sendable = NODE_REQUESTS_PER_SECOND * (unqueued_time * timeout_ms / WHOLE_TIMEOUT) / 1_000;
+
+        let has_queued = 4 * round.quickest_response > 5 * self.baseline_time;
+        if !has_queued {
+            return sendable;
+        }
+        // Half as much again as the target handles at once keeps it busy, and discovers any spare capacity.
+        let handled_at_once = round.load_finishable_within(unqueued_time) / request_class.weight;
+        sendable.min(handled_at_once * 3 / 2)
     }
 
     /// Returns whether the limits let a request of this class start now.

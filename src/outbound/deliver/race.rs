@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use tokio::sync::Semaphore;
 use tokio::time::{Sleep, sleep};
 
 use crate::deliver::LocalLimit;
@@ -16,13 +17,17 @@ use xcron_types::limits::{ADDRESSES_AT_ONCE_MAX, NEXT_ADDRESS_MS};
 
 /// Calls `connect` for the `addresses` with staggered starts, and returns the first connection that succeeds before
 /// `deadline` expires, with its address. The other connection attempts are dropped.
+///
+/// Trying two addresses at once takes one of the `second_sockets`, because a request has only one file of its own.
 pub(super) async fn race<T, F: Future<Output = Result<T, Failure>>>(
     addresses: &[SocketAddr],
+    second_sockets: &Semaphore,
     mut deadline: Pin<&mut Sleep>,
     mut connect: impl FnMut(SocketAddr) -> F,
 ) -> Result<(SocketAddr, T), Failure> {
     let mut untried = interleaved(addresses).into_iter();
     let mut attempts = ConnectAttempts::<F>::new();
+    let mut second_socket = None;
 
     // Each pass starts one more address. The next pass begins when an attempt fails, or after `NEXT_ADDRESS_MS`.
     loop {
@@ -35,6 +40,12 @@ pub(super) async fn race<T, F: Future<Output = Result<T, Failure>>>(
         }
 
         let has_untried_address = untried.len() > 0;
+        let next_may_start = async {
+            sleep(Duration::from_millis(NEXT_ADDRESS_MS)).await;
+            if second_socket.is_none() {
+                second_socket = second_sockets.acquire().await.ok();
+            }
+        };
         tokio::select! {
             biased;
             (address, result) = attempts.next_finished() => match result {
@@ -42,7 +53,7 @@ pub(super) async fn race<T, F: Future<Output = Result<T, Failure>>>(
                 Err(failure) => attempts.failed.push((address, failure)),
             },
             () = deadline.as_mut() => return Err(attempts.time_out_all()),
-            () = sleep(Duration::from_millis(NEXT_ADDRESS_MS)), if has_untried_address => {}
+            () = next_may_start, if has_untried_address => {}
         }
     }
 }

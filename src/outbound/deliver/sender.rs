@@ -454,7 +454,9 @@ impl Sending<'_> {
 
     /// Records the target's current concurrency limit, and how long the attempt has waited in the target's queue.
     fn record_limit_and_queue_time(&self, endpoint: &Endpoint, observations: &mut Learned) {
-        observations.connect_limit = Some(endpoint.limits(self.request_class).current);
+        let limits = endpoint.limits(self.request_class);
+        observations.connect_limit = Some(limits.current);
+        observations.worthwhile_requests = limits.worthwhile;
         // Queueing extends the deadline by the time waited, and nothing else changes it.
         observations.waited = self.deadline - self.original_deadline;
     }

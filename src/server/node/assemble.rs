@@ -33,7 +33,6 @@ use xcron_fire::features::periods::{PeriodParts, keep_periods};
 use xcron_fire::firing::{self, Firing};
 use xcron_fire::flows::{FlowParts, keep_flows};
 use xcron_fire::handover::keep_handovers;
-use xcron_fire::queues::QueueLimits;
 use xcron_fire::test_clock::ObservedDeliver;
 use xcron_fire::windows::Windows;
 use xcron_runtime::disk::Space;
@@ -513,10 +512,7 @@ fn dispatcher<P>(
     let parts = dispatch::DispatchParts {
         groups: groups.clone(),
         windows: windows.clone(),
-        limits: QueueLimits {
-            in_flight_max: config.fire.in_flight_max as usize,
-            in_flight_per_target_max: config.fire.in_flight_per_target_max as usize,
-        },
+        limits: config.queue_limits(),
         bursts: dispatch::BurstLimits {
             prepare_ms: config.fire.prepare_ms,
             prepared_bytes: usize::try_from(config.fire.prepared_bytes).unwrap_or(usize::MAX),

@@ -175,11 +175,37 @@ async fn set_limits(
     limits: FlowLimits,
 ) -> WriteResult {
     let new = flow::FlowLimits::read(limits.clone(), 0)?;
-    let notes = side_effects::of_limits(&stored_limits(&call), &limits);
+    let stored = stored_limits(&call);
+    if let Some(concurrency) = limits.concurrency
+        && limits.concurrency != stored.concurrency
+        && queries.0.imported != Some(true)
+    {
+        refuse_unreachable_concurrency(&call.api, concurrency.0).await?;
+    }
+    let notes = side_effects::of_limits(&stored, &limits);
 
     let Json(mut changed) = edit(call, queries, |key| new.put(key, 0)).await?;
     changed.notes = notes;
     Ok(WithExtension(Json(changed), Some(Change::of("limits", &limits))))
+}
+
+/// Assumes that all nodes have this node's limits.
+async fn refuse_unreachable_concurrency(api: &ApiState, concurrency: u64) -> Result<(), ApiError> {
+    let per_node = api.flow_requests_max as u64;
+    if concurrency <= per_node {
+        return Ok(());
+    }
+
+    let nodes = api.cluster.cached_status().await.nodes.len().max(1) as u64;
+    let reachable = nodes * per_node;
+    if concurrency <= reachable {
+        return Ok(());
+    }
+    Err(ApiError::malformed(format!(
+        "`concurrency` must be at most {reachable}, because a node can have only {per_node} requests of one flow in \
+         flight: lower it, add nodes, or raise the nodes' open file limit, `memory_bytes`, `fire.in_flight_max` or \
+         `fire.in_flight_per_target_max`"
+    )))
 }
 
 static PAUSE: Operation = Operation {

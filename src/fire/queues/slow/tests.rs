@@ -10,6 +10,7 @@ const HEALTHY: u64 = 2;
 const SHOP: u32 = 0;
 const ROOMY: SlowLimits = SlowLimits {
     connections_max: 4_096,
+    reserved_max: 0,
     beyond_flow_max: 16,
     aside_max: 100_000,
 };

@@ -87,7 +87,7 @@ impl Round {
             timed_out_load: self.timed_out_load,
             quickest_response,
             samples: self.samples,
-            // At least 1, because throughput is computed by dividing by it.
+            // Even the shortest round has taken some time.
             duration: request_class.permille_of_timeout(elapsed).max(1),
         })
     }
@@ -141,6 +141,6 @@ impl RoundSummary {
 
     /// Estimates the load that the target would finish in `time` at this round's throughput.
     pub(super) fn load_finishable_within(&self, time: u64) -> u64 {
-        (self.answered_load * time / self.duration).min(GROWTH_FACTOR_MAX * self.peak_load)
+        (self.answered_load * time / self.duration.max(1)).min(GROWTH_FACTOR_MAX * self.peak_load)
     }
 }

@@ -58,6 +58,7 @@ struct Model {
     sent: u64,
     timeouts: u64,
     longest_wait_ms: u64,
+    peak_in_flight: u64,
 }
 
 impl Model {
@@ -98,7 +99,7 @@ impl Model {
             Precedence::Normal,
         );
         let now = Duration::from_millis(self.now_ms);
-        while *left > 0 && limiter.in_flight < IN_FLIGHT_MAX {
+        while *left > 0 && limiter.in_flight < IN_FLIGHT_MAX.max(limiter.limits(request_class).worthwhile as u64) {
             if !limiter.has_room(request_class) {
                 if let Some(position) = limiter.begin_trial(request_class, now) {
                     let ms = if scenario.has_proxy {
@@ -117,6 +118,7 @@ impl Model {
                 continue;
             }
             limiter.mark_connected(&mut ticket, false);
+            self.peak_in_flight = self.peak_in_flight.max(limiter.in_flight);
             let handler_ms = (scenario.handler)(self.random(), self.sent);
             let ms = self.work(scenario.workers, handler_ms);
             (*left, self.sent) = (*left - 1, self.sent + 1);
@@ -272,6 +274,47 @@ fn a_slow_parallel_receiver_is_not_throttled() {
         .worst(1, |model| model.now_ms);
         assert!(took_ms <= most_ms, "{took_ms} > {most_ms}");
     }
+}
+
+#[test]
+fn a_slow_shop_that_takes_all_prices_at_once_gets_them_in_three_waves() {
+    for nodes in [1, 3] {
+        let scenario = Scenario {
+            nodes,
+            handler: |_, _| 1_000,
+            ..PARALLEL
+        };
+        assert!(scenario.worst(1, |model| model.now_ms) <= 3_300, "{nodes}");
+    }
+}
+
+#[test]
+fn a_small_server_gets_no_more_than_the_usual_requests_in_flight() {
+    let handlers: [Handler; 4] = [|_, _| 2, |_, _| 20, |_, _| 100, |random, _| 20 + random % 160];
+    for (handler, workers) in handlers
+        .into_iter()
+        .flat_map(|handler| [4, 16, 32].map(|count| (handler, count)))
+    {
+        let scenario = Scenario {
+            runs: 5_000,
+            workers,
+            handler,
+            ..NGINX
+        };
+        let peak = scenario.worst(2, |model| model.peak_in_flight);
+        assert!(peak <= IN_FLIGHT_MAX, "{peak} for {workers} of {} ms", handler(0, 0));
+    }
+}
+
+#[test]
+fn a_large_receiver_with_a_limit_is_kept_busy() {
+    let scenario = Scenario {
+        runs: 30_000,
+        workers: 1_000,
+        handler: |_, _| 1_000,
+        ..NGINX
+    };
+    assert!(scenario.worst(1, |model| model.now_ms) <= 34_000);
 }
 
 #[test]

@@ -22,6 +22,10 @@ enum Does {
 
 /// Races addresses whose ports are their positions. Returns the winner, and the highest number of attempts at a time.
 async fn run(all: &[Does]) -> (Result<u16, Failure>, usize) {
+    run_with(all, &Semaphore::new(1)).await
+}
+
+async fn run_with(all: &[Does], second_sockets: &Semaphore) -> (Result<u16, Failure>, usize) {
     let addresses: Vec<_> = (0..).zip(all).map(|(port, _)| ([192, 0, 2, 1], port).into()).collect();
     let (open, most) = (Rc::new(()), Cell::new(0));
     let connect = |address: SocketAddr| {
@@ -36,8 +40,14 @@ async fn run(all: &[Does]) -> (Result<u16, Failure>, usize) {
             Ok(socket)
         }
     };
-    let won = race(&addresses, pin!(sleep(TIME)), connect).await;
+    let won = race(&addresses, second_sockets, pin!(sleep(TIME)), connect).await;
     (won.map(|(address, _)| address.port()), most.get())
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_second_socket_the_addresses_are_tried_one_at_a_time() {
+    let (won, most) = run_with(&[Does::AcceptAfter(5_000), Does::AcceptAfter(0)], &Semaphore::new(0)).await;
+    assert_eq!((won.ok(), most), (Some(0), 1));
 }
 
 async fn winner_within(ms: u64, all: &[Does]) -> Option<u16> {

@@ -8,6 +8,7 @@ use tower_service::Service;
 
 use super::*;
 use xcron_core::history::is_upgraded;
+use xcron_storage::wal::{Ended, RunWriter, Writer, WriterStep};
 use xcron_types::limits::PROPOSALS_PER_GROUP_MAX;
 
 const CREATES: usize = PROPOSALS_PER_GROUP_MAX + 500;
@@ -30,6 +31,7 @@ fn api_of(node: &Node) -> crate::ApiState {
         pace: node.dispatcher.pace().clone(),
         searches: node.dispatcher.searches().clone(),
         requests_per_second: 0,
+        flow_requests_max: 0,
         tasks: node.router.clone(),
         alerts: node.router.clone(),
         calendars: node.router.clone(),
@@ -54,7 +56,23 @@ fn api_of(node: &Node) -> crate::ApiState {
     }
 }
 
-/// With one thread, every create has asked for a place before the proposer runs.
+/// Runs the log's writer on the test's own thread.
+#[derive(Debug)]
+struct SameThread;
+
+impl RunWriter for SameThread {
+    fn start(&self, mut writer: Writer, ended: Ended) -> std::io::Result<()> {
+        tokio::spawn(async move {
+            while writer.step(Some(Duration::ZERO)) != WriterStep::Ended {
+                tokio::time::sleep(Duration::from_millis(1)).await;
+            }
+            ended(writer.finish());
+        });
+        Ok(())
+    }
+}
+
+/// With one thread, every create has asked for a place before the first is written.
 #[tokio::test]
 async fn above_its_limit_a_group_refuses_with_1009_and_retry_after() {
     let fixture = Fixture::new();
@@ -63,7 +81,8 @@ async fn above_its_limit_a_group_refuses_with_1009_and_retry_after() {
         groups: GroupCount::new(1).expect("a divisor"),
         ..Config::default()
     };
-    let world = open(&config).await.expect("opens");
+    let mut world = open(&config).await.expect("opens");
+    world.log.runner = Arc::new(SameThread);
     let node = Node::start(config, world).await.expect("starts");
     node.all_led().await;
     // The entry that begins the current rules would take one of the proposer's places.
