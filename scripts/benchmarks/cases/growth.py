@@ -92,7 +92,7 @@ def growth(trial: Trial) -> Figures:
     with Trial(trial.program, trial.arguments) as second:
         large = measure(second, 10 * USUAL_SIZE)
 
-    figures = {}
+    figures: Figures = {}
     for name in usual:
         figures |= {name: usual[name], f"{name} x10": large[name], f"{name} ratio": large[name] / usual[name]}
     return figures
