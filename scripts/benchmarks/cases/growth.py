@@ -28,7 +28,7 @@ COMMANDS = {
     "bulk pause": "task pause --label kind=report --yes",
     "bulk resume": "task resume --label kind=report --yes",
 }
-PATHS = ["/v1/health", "/v1/flows", "/v1/namespaces", "/", "/schedules", "/timers", "/search?q=order-77", "/flows", "/alerts", "/audit", "/forecast"]
+PATHS = ["/v1/health", "/v1/flows", "/v1/namespaces", "/", "/schedules", "/timers", "/search?q=customer-7", "/flows", "/alerts", "/audit", "/forecast"]
 
 
 def report(prefix: str, number: int) -> dict[str, Any]:
