@@ -63,7 +63,8 @@ fn entries_are_readable_before_and_after_they_are_written_and_after_reopening() 
 fn the_feeders_jobs_join_the_next_batch_and_it_is_called_again_once_they_are_durable() {
     let (_files, wal, mut writer, results) = fresh();
     let acked_at_calls = Arc::new(parking_lot::Mutex::new(Vec::new()));
-    let (handle, calls) = (wal.clone(), acked_at_calls.clone());
+    let handle = wal.clone();
+    let calls = acked_at_calls.clone();
     wal.set_feeder(move || {
         calls.lock().push(results.acked());
         if results.acked() == 0 {
