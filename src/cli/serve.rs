@@ -128,6 +128,7 @@ fn start(mut config: Config, clock: Arc<dyn Clock>, until_stdin_ends: bool) -> a
     };
     // However many requests wait, fires and heartbeats do not queue behind them: doc/design/isolation.md#overload.
     let (runtime, api_runtime) = (start("xcron-node")?, start("xcron-api")?);
+    api_runtime.spawn(keep_a_timer_pending());
     let basics = Basics {
         clock,
         api_runtime: Some(api_runtime.handle().clone()),
@@ -137,6 +138,17 @@ fn start(mut config: Config, clock: Arc<dyn Clock>, until_stdin_ends: bool) -> a
     api_runtime.shutdown_timeout(BLOCKING_END_TIMEOUT / 2);
     runtime.shutdown_timeout(BLOCKING_END_TIMEOUT / 2);
     result
+}
+
+/// tokio wakes its I/O driver, by a system call, for each new timer that is earlier than all pending ones. Without this
+/// timer, that would happen twice for each request of a lone client.
+async fn keep_a_timer_pending() {
+    /// Shorter than any timeout that a write sets.
+    const INTERVAL: Duration = Duration::from_millis(200);
+
+    loop {
+        tokio::time::sleep(INTERVAL).await;
+    }
 }
 
 async fn serve(mut config: Config, basics: Basics, until_stdin_ends: bool) -> anyhow::Result<()> {

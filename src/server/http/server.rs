@@ -28,6 +28,7 @@ use crate::http::guard::AcceptedHost;
 use crate::http::tls;
 use crate::{Access, Audit, Bodies, Certificate, Guard, Metrics};
 use admission::{Admission, Peer};
+use repoll::repolling;
 use slots::{Slot, Slots};
 use stall::{Limits, Stalling};
 use xcron_runtime::account::ClientAccount;
@@ -36,6 +37,7 @@ use xcron_runtime::entropy::Entropy;
 
 mod admission;
 mod forwarded;
+mod repoll;
 mod shares;
 mod slots;
 mod stall;
@@ -301,7 +303,7 @@ async fn connection(
         .serve_connection(TokioIo::new(io), service);
     let ended = tokio::select! {
         biased;
-        result = poll_fn(|context| http.poll_without_shutdown(context)) => Some(result),
+        result = repolling(|context| http.poll_without_shutdown(context)) => Some(result),
         () = told_to_close(&slot, &mut stopping) => None,
     };
     let is_told = ended.is_none();
