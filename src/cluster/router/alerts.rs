@@ -1,12 +1,13 @@
 //! Routes the requests for alerts. Rules go to every group. Events go to their namespace's home group (the Raft group
 //! that the hash of the namespace's name selects), which also tracks the delivery status of the namespace's channels.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use crate::peer::BoxFuture;
 use crate::raft::Group;
 use crate::router::CallResult;
-use crate::router::call::Router;
+use crate::router::call::{GROUPS_AT_ONCE, Router, SPREAD_DEADLINE};
 use crate::router::refusal::Refusal;
 use crate::router::replica::Replicas;
 use crate::router::rpc::{Route, requests};
@@ -148,14 +149,46 @@ impl Router {
     pub async fn newest_rules(&self) -> Option<RuleSet> {
         Some(RuleSet::of(&self.newest_directory().await?))
     }
+
+    /// Sends `rules` to the `lacking` groups, and removes each group that confirms them.
+    ///
+    /// Usually all groups store the same rules as any replica on this node, so one small diff suits them all. Only the
+    /// groups that reject the diff get the rules of all namespaces.
+    async fn send_rules(&self, rules: RuleSet, lacking: &mut BTreeSet<GroupId>) {
+        let copies = self
+            .groups()
+            .with_tasks()
+            .filter_map(|group| group.store().alert_rules().ok());
+        let base = copies
+            .filter(|copy| copy.version < rules.version)
+            .max_by_key(|copy| copy.version);
+        if let Some(base) = base {
+            let diff = AlertOp::edit(&base, &rules);
+            let requests = self.task_group_ids().map(|group| ProposeAlert(group, diff.clone()));
+            self.scatter(requests, GROUPS_AT_ONCE, |group, is_applied| {
+                if is_applied {
+                    lacking.remove(&group);
+                }
+            })
+            .await;
+        }
+
+        // A group rejects the whole set only if its own is at least as new, so a rejection counts as a confirmation.
+        let whole = AlertOp::SetRules { rules, replaces: None };
+        let requests = (lacking.clone().into_iter()).map(|group| ProposeAlert(group, whole.clone()));
+        self.scatter(requests, GROUPS_AT_ONCE, |group, _| _ = lacking.remove(&group))
+            .await;
+    }
 }
 
 impl AlertCalls for Router {
     fn spread_rules<'a>(&'a self, directory: &'a Directory) -> BoxFuture<'a, Vec<GroupId>> {
-        let rules = RuleSet::of(directory);
-        let op = AlertOp::SetRules { rules, replaces: None };
-        // A group rejects the rules only if its own are at least as new, so a rejection counts as a confirmation.
-        Box::pin(self.tell_all(move |group| ProposeAlert(group, op.clone())))
+        Box::pin(async move {
+            let rules = RuleSet::of(directory);
+            let mut lacking: BTreeSet<GroupId> = self.task_group_ids().collect();
+            drop(tokio::time::timeout(SPREAD_DEADLINE, self.send_rules(rules, &mut lacking)).await);
+            lacking.into_iter().collect()
+        })
     }
 
     fn deliveries<'a>(&'a self, namespace: &'a str) -> BoxFuture<'a, CallResult<Vec<Delivery>>> {

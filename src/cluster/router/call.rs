@@ -43,7 +43,7 @@ pub(super) const STALE_DEADLINE: Duration = Duration::from_millis(500);
 /// Groups that are called at the same time, when all are.
 pub(super) const GROUPS_AT_ONCE: usize = 64;
 /// How long a write to all groups waits for them.
-const SPREAD_DEADLINE: Duration = Duration::from_secs(3);
+pub(super) const SPREAD_DEADLINE: Duration = Duration::from_secs(3);
 
 pub(super) const NOT_FOUND: Failed = Failed::Rejected(Rejection::NotFound);
 
