@@ -36,15 +36,7 @@ impl Dispatcher {
         let mut queues = self.0.queues.lock();
         if !matches!(answer, TargetAnswer::None { .. }) {
             queues.note_response_on(target, path, began);
-            let survives_overload = task.retry.is_persistent() && !task.at_most_once;
-            queues.set_width(
-                target,
-                if survives_overload {
-                    learned.worthwhile_requests
-                } else {
-                    0
-                },
-            );
+            queues.set_width(target, learned.worthwhile_requests);
         }
         if is_turned_away(&answer) && !learned.was_stale {
             queues.note_turned_away(target);

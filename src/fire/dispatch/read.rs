@@ -225,6 +225,11 @@ impl Dispatcher {
             return Step::SendNothing(AttemptReport::default());
         };
 
+        let is_fragile = task.at_most_once || !task.retry.is_persistent();
+        if is_fragile && !self.0.queues.lock().admit_fragile_run(run.target) {
+            return Step::retry_later();
+        }
+
         // A due time that a pause has held is no misfire, even if the group's leader has changed meanwhile.
         let able_to_send_since_ms = if task.after_pause.keeps_due_time {
             0

@@ -54,6 +54,8 @@ pub(super) struct TrackRecord {
     width: usize,
     /// How wide the flow may become by itself, after its target has failed under more requests.
     pub(super) tolerated_width: usize,
+    /// Since the flow was last idle, it has had a run that would fail for good if the target turned it away.
+    pub(super) has_fragile_runs: bool,
     /// Requests that may still begin for its last answer.
     pub(super) credit: u8,
     /// Consecutive attempts without an answer.
@@ -73,6 +75,7 @@ impl TrackRecord {
             allowed: width,
             width,
             tolerated_width: usize::MAX,
+            has_fragile_runs: false,
             credit: 0,
             silences: 0,
             hung: 0,
@@ -113,6 +116,7 @@ impl TrackRecord {
     /// The flow has nothing to do. When it has again, its target may have changed.
     pub(super) fn rest(&mut self) {
         (self.credit, self.is_answering) = (0, false);
+        self.has_fragile_runs = false;
     }
 
     /// Whether a missing answer tells only about its request. With fewer permits, a few such requests would hold all of them.

@@ -7,8 +7,9 @@
 //! For example, 2,000 prices are due at a shop that needs a second for each. The adaptive limit rises from 32 to 256,
 //! and then to 2,048. The flow reserves 1,712 connections for the remaining prices, and returns them as those finish.
 //!
-//! Nothing shows in advance that a proxy has fewer connections than the handlers behind it could serve. So only runs
-//! that are retried make a flow wide, and a target that fails while its flow is wide gets fewer requests from then on.
+//! Nothing shows in advance that a proxy has fewer connections than the handlers behind it could serve. So a flow with
+//! a *fragile* run, which is not retried persistently, does not widen by itself. And a target that fails while its flow
+//! is wide gets fewer requests from then on.
 
 use std::hash::Hash;
 
@@ -52,11 +53,30 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         }
     }
 
+    /// Keeps the flow from widening by itself until it is idle. Returns whether a fragile run may be sent now, rather
+    /// than wait for the surplus requests to end.
+    pub(crate) fn admit_fragile_run(&mut self, flow: K) -> bool {
+        let Some(queue) = self.by_flow.get_mut(&flow) else {
+            return true;
+        };
+        queue.record.has_fragile_runs = true;
+
+        // With slow requests, a flow reaches this number without being wide.
+        let usual_max = self.limits.in_flight_per_target_max + self.slow_limits.beyond_flow_max;
+        let has_surplus = queue.reserved > 0 && queue.in_flight > usual_max;
+        self.set_width(flow, 0);
+        !has_surplus || self.configured_concurrency(flow).is_some()
+    }
+
     /// Sets how many requests the flow may have in flight. `worthwhile` is the number that its receiver was seen to
     /// take without a queue, and counts only if the flow has no `concurrency`.
     pub(crate) fn set_width(&mut self, flow: K, worthwhile: usize) {
         let Some(queue) = self.by_flow.get(&flow) else { return };
-        let learned = worthwhile.min(queue.record.tolerated_width);
+        let learned = if queue.record.has_fragile_runs {
+            0
+        } else {
+            worthwhile.min(queue.record.tolerated_width)
+        };
         let wanted = self.configured_concurrency(flow).unwrap_or(learned);
         let width = wanted
             .min(self.flow_requests_max())

@@ -64,6 +64,29 @@ fn a_limit_that_the_operator_has_set_is_kept() {
 }
 
 #[test]
+fn a_fragile_run_waits_until_its_flow_has_narrowed() {
+    let mut queues = node(SPARE);
+    burst(&mut queues, 0, 2_000);
+    assert!(!queues.admit_fragile_run(0));
+
+    for _ in 0..2_000 {
+        queues.set_width(0, 2_000);
+        queues.finish(0);
+        start_all(&mut queues);
+    }
+    assert_eq!(queues.counts(0).1, 256);
+    assert!(queues.admit_fragile_run(0));
+}
+
+#[test]
+fn a_stated_concurrency_also_holds_for_fragile_runs() {
+    let mut queues = node(SPARE);
+    queues.set_explicit(BTreeMap::from([(0, 2_000)]));
+    assert_eq!(burst(&mut queues, 0, 0), 2_000);
+    assert!(queues.admit_fragile_run(0));
+}
+
+#[test]
 fn a_stated_concurrency_takes_effect_before_any_response() {
     let mut queues = node(SPARE);
     queues.set_explicit(BTreeMap::from([(0, 2_000)]));
