@@ -79,6 +79,16 @@ async fn every_node_lists_the_changes_of_all_and_names_a_missing_one() {
         let log = page(&mut other, &format!("task={id}&search=pause")).await;
         assert_eq!(log["entries"][0]["action"], "pause", "{log}");
     }
+    for round in 0..6 {
+        let id = format!("brief-{round}");
+        put(&mut cluster.client(round % 3), &id).await;
+        let mut other = cluster.client((round + 1) % 3);
+        let deleted = other.request(Method::DELETE, &format!("/v1/tasks/{id}"), "").await;
+        assert_eq!(deleted.expect("it responds").status, StatusCode::OK);
+
+        let log = page(&mut other, &format!("task={id}&search=delete")).await;
+        assert_eq!(log["entries"][0]["action"], "delete", "{log}");
+    }
 
     cluster.kill(2);
     let command = format!("audit --search /v1/tasks/a --api http://{}", cluster.apis()[0]);

@@ -128,8 +128,6 @@ fn is_known_as_recurring(api: &ApiState, id: &TaskId, intent: &Intent) -> Option
         Intent::Put(definition, _) | Intent::Arm(definition, ..) => {
             Some(definition.schedule.is_periodic() || api.tasks.is_recurring_here(id) == Some(true))
         }
-        // Timers are often deleted just after their create, and must not wait for another read.
-        Intent::Delete(_) | Intent::DeleteIfUnsent(_) => api.tasks.is_recurring_here(id),
         _ if api.tasks.may_lag_behind_create(id) => None,
         _ => api.tasks.is_recurring_here(id),
     }
