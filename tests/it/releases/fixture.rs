@@ -69,7 +69,7 @@ impl Fixture {
         let release = name.split('/').next().expect("a release").to_owned();
         let has_keys = stored(&format!("{release}/keys.tar.gz")).exists();
         if has_keys {
-            normalize(&mut saved);
+            normalize(&mut saved, name);
         }
         let written: jiff::Timestamp = text_of(&saved["written_at"]).parse().expect("an instant");
         let clock = WrongClock::new(&place, &test)?;
@@ -236,8 +236,12 @@ impl Fixture {
 
 /// Gives the saved answers of 7924237 and later releases the form of the earlier ones. An answer may begin with the days for which it holds,
 /// and `written_at` may be when the writing began.
-fn normalize(saved: &mut Value) {
-    let ended = jiff::Timestamp::from_second(saved["written_at"].as_i64().expect("seconds") + 600);
+fn normalize(saved: &mut Value, name: &str) {
+    // Writing a whole node took up to 185 s. After ten minutes its alerts come due, and would change the answers.
+    let is_whole_node = name.contains("/one-") || name.contains("/three-");
+    let elapsed_secs = if is_whole_node { 200 } else { 600 };
+
+    let ended = jiff::Timestamp::from_second(saved["written_at"].as_i64().expect("seconds") + elapsed_secs);
     saved["written_at"] = ended.expect("an instant").to_string().into();
     saved["flags"] = json!([
         "--groups=4",
