@@ -8,6 +8,9 @@ pub(super) fn next_attempt(state: &TaskState, live: &LiveFire, language: Languag
     if state.is_held(live) {
         return language.t("It will be retried when the task is resumed.");
     }
+    if state.is_behind_job(live) {
+        return language.t("It will be retried after the job that is still running has ended.");
+    }
 
     let text = match state.tracking.parked.iter().find(|run| run.fire == live.fire) {
         None => language.t("It will be retried at {}."),

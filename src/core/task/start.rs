@@ -4,6 +4,7 @@
 use crate::features::periods::ledger::PeriodLedger;
 use crate::task::fire::{FireKey, LiveFire, PeriodRun, Phase, Trigger};
 use crate::task::state::TaskState;
+use crate::task::tracking::Execution;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
@@ -151,6 +152,16 @@ impl TaskState {
             || self.tracking.holders().any(|holder| holder.run == self.run(live.fire))
     }
 
+    /// When the next attempt of a retrying run is expected. Behind a job that is stopping, or is running again after a
+    /// silence, that is when the job stops counting as running unless it reports again.
+    pub fn expected_retry_ms(&self, live: &LiveFire) -> u64 {
+        if !self.is_behind_job(live) {
+            return live.at_ms();
+        }
+        let holds = self.tracking.holders().filter_map(Execution::holds_until_ms);
+        holds.fold(live.at_ms(), u64::max)
+    }
+
     /// The runs that a receiver is still working on as long jobs. These count toward `overlap` and their flow's
     /// concurrency.
     pub(crate) fn active_jobs(&self) -> impl Iterator<Item = FireKey> {
@@ -171,6 +182,7 @@ mod tests {
     use super::*;
     use crate::reason::Reason;
     use crate::target::Target;
+    use crate::task::tracking::ExecutionStatus;
     use crate::task::{JobTerms, LongJob, Origin, Overlap, PauseState};
 
     const REDRIVE: Trigger = Trigger::Redrive(Origin {
@@ -272,6 +284,29 @@ mod tests {
                 }
             }
         }
+    }
+
+    #[test]
+    fn a_retry_is_not_expected_while_its_earlier_job_is_stopping() {
+        let mut state = state(Overlap::Allow, false, Some((Trigger::Schedule, RETRYING)));
+        let retry = state.live[0];
+        let stopping = Execution {
+            run: state.run(retry.fire),
+            fire: retry.fire,
+            attempt: 1,
+            claim: None,
+            allowed_silence_ms: 60_000,
+            deadline_ms: 0,
+            is_in_doubt: false,
+            status: ExecutionStatus::Stopping {
+                until_ms: 60_000,
+                limit_ms: 600_000,
+            },
+        };
+        assert_eq!(state.expected_retry_ms(&retry), 0);
+
+        state.tracking.edit(|tracked| tracked.executions.push(stopping));
+        assert_eq!(state.expected_retry_ms(&retry), 60_000);
     }
 
     #[test]

@@ -125,7 +125,8 @@ fn in_progress(
             RunStatus::Retrying
         },
         attempts: live.attempts,
-        retry_at: matches!(live.phase, Phase::Retrying { .. }).then(|| Timestamp::from_millis(live.at_ms())),
+        retry_at: matches!(live.phase, Phase::Retrying { .. })
+            .then(|| Timestamp::from_millis(state.expected_retry_ms(live))),
         log,
     }
 }

@@ -9,7 +9,7 @@ use xcron_core::auxiliary::AuxKey;
 use xcron_core::features::runs::{HOUR_MS, HourCounts, ListUsage, RunRow, RunSummary, RunUsage, excerpt};
 use xcron_core::secondary_index::Facet;
 use xcron_core::target::Target;
-use xcron_core::task::{AttemptKey, FireKey, LiveFire, LongJob, Task, TaskState, Verdict};
+use xcron_core::task::{AttemptKey, FireKey, LiveFire, LongJob, Phase, Task, TaskState, Verdict};
 use xcron_storage::store::{GroupStore, StoreError, key};
 use xcron_types::id::{TaskId, TaskKey};
 use xcron_types::limits::LIST_TASKS_MAX;
@@ -352,8 +352,13 @@ fn excerpt_of_last_response(store: &GroupStore, task: TaskKey, run: &LiveFire) -
 }
 
 fn stage_of(state: &TaskState, run: &LiveFire, job: Option<&LongJob>) -> RunStage {
+    let mut live = *run;
+    if let Phase::Retrying { at_ms, .. } = &mut live.phase {
+        *at_ms = state.expected_retry_ms(run);
+    }
+
     RunStage::InProgress {
-        live: *run,
+        live,
         // A run keeps its id when the task is edited, so the revision in the id may be older than the task's.
         revision: state.id_revision(run.fire),
         progress: job.and_then(|job| job.progress),

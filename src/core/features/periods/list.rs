@@ -265,7 +265,7 @@ impl<'a> Listing<'a> {
         }
 
         if let Some(retrying) = self.state.retrying().find(|live| live.fire == entry.fire()) {
-            status.retry_at = timestamp_unless_zero(retrying.at_ms());
+            status.retry_at = timestamp_unless_zero(self.state.expected_retry_ms(retrying));
             status.in_doubt |= retrying.is_in_doubt();
         }
     }

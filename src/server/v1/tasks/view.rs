@@ -8,7 +8,7 @@ use crate::http::ApiError;
 use xcron_core::explain;
 use xcron_core::features::overdue::assess::{Assessment, OverdueContext, may_owe};
 use xcron_core::form::show;
-use xcron_core::task::{Life, LiveFire, Phase, TaskView};
+use xcron_core::task::{Life, LiveFire, Phase, TaskState, TaskView};
 use xcron_schedule::Seed;
 use xcron_types::explain::TextLanguage;
 use xcron_types::json::Timestamp;
@@ -48,7 +48,11 @@ pub(crate) fn task_info(TaskView { task, state }: &TaskView, visibility: UrlVisi
 
     // Group the unfinished runs in `state.live` by their phase.
     info.queued = state.live.iter().filter_map(as_queued_run).collect();
-    info.retrying = state.live.iter().filter_map(as_retrying_run).collect();
+    info.retrying = state
+        .live
+        .iter()
+        .filter_map(|live| as_retrying_run(state, live))
+        .collect();
     // An at-most-once run is claimed, which means recorded as started, before its request is sent. The field holds only
     // one run, so show the last.
     info.claimed = state.live.iter().rev().find_map(as_claimed_run);
@@ -134,8 +138,8 @@ fn as_queued_run(live: &LiveFire) -> Option<QueuedRun> {
 }
 
 /// Converts an unfinished run for the response, if it is waiting for its next attempt.
-fn as_retrying_run(live: &LiveFire) -> Option<RetryingRun> {
-    let Phase::Retrying { at_ms, reason, is_sent } = live.phase else {
+fn as_retrying_run(state: &TaskState, live: &LiveFire) -> Option<RetryingRun> {
+    let Phase::Retrying { reason, is_sent, .. } = live.phase else {
         return None;
     };
 
@@ -144,7 +148,7 @@ fn as_retrying_run(live: &LiveFire) -> Option<RetryingRun> {
     // The run's sequence number in the schedule: 1 for the first due time, and 0 for a run outside the schedule.
     run.run = live.run;
     run.attempts = live.attempts;
-    run.retry_at = Timestamp::from_millis(at_ms);
+    run.retry_at = Timestamp::from_millis(state.expected_retry_ms(live));
     // `reason` says how the last attempt ended. If no response arrived, `cause` may say more precisely why.
     run.reason = reason.name().into_owned();
     run.cause = reason.cause().map(str::to_owned);
