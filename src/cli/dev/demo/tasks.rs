@@ -64,7 +64,6 @@ pub(super) async fn create_clearing(client: &Client, ledger: &str, this_year: i1
     callback["headers"] = json!({"x-api-key": "not-a-real-key"});
     callback["sign_with"] = json!("ledger");
     callback["body"] = json!({"day": "{{due:%Y-%m-%d}}"});
-    callback["template"] = json!(true);
     callback["completion"] = json!({"timeout": "2h", "heartbeat": "6m"});
     put(client, CLEARING, &clearing).await?;
 
@@ -93,7 +92,6 @@ pub(super) async fn create_schedules(client: &Client, services: &Services) -> an
     // With `last_success`, a run covers the work of earlier ones that have failed, and so closes their failures.
     let mut stock_sync = cron_task("Stock sync", "warehouse", "*/30 * * * *", warehouse, "/sync");
     stock_sync["callback"]["body"] = json!({"changed_since": "{{last_success}}"});
-    stock_sync["callback"]["template"] = json!(true);
     put(client, STOCK_SYNC, &stock_sync).await?;
 
     for (id, name, team, cron, origin) in [
@@ -159,7 +157,7 @@ pub(super) async fn create_pipeline(
             "schedule": {"cron": cron, "timezone": ZONE},
             "period": period,
             "needs": needs,
-            "callback": {"url": url, "template": true, "body": {"period": "{{period}}"}},
+            "callback": {"url": url, "body": {"period": "{{period}}"}},
             "retry": "none",
         });
         put(client, id, &task).await?;
