@@ -21,7 +21,7 @@ Examples:
   xcron audit --who alice --search delete
   xcron audit --kind refused -o wide
 
-Lists all namespaces, unless you name one. Writes to one-shots are recorded only with the setting audit_writes.
+Lists all namespaces, unless you name one. Writes to timers are recorded only with the setting audit_writes.
 Each node keeps its own entries, and takes them along when it leaves the cluster.";
 
 /// Arguments of `xcron audit`.

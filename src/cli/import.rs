@@ -77,7 +77,7 @@ pub(super) struct Args {
     /// Write nothing: check and count the input; with --from or --undelete, show what would become of each task
     #[arg(long)]
     dry_run: bool,
-    /// Skip [default] or run the one-shots and at-most-once runs that have come due since the export, and so may have been sent
+    /// Skip [default] or run the timers and at-most-once runs that have come due since the export, and so may have been sent
     #[arg(long, value_name = "WHAT", value_parser = ["skip", "run"], conflicts_with = "from")]
     overdue: Option<String>,
     /// Output of 'xcron export', or another scheduler's jobs (see --from) [default: standard input]
@@ -153,7 +153,7 @@ pub(super) fn run(args: &Args, clock: &dyn Clock) -> anyhow::Result<ExitCode> {
         complain("next: if those ids belong to tasks that were deleted by mistake, import again with --undelete");
     }
     if tally.past > 0 {
-        complain("next: import again with --overdue run to run the overdue one-shot tasks");
+        complain("next: import again with --overdue run to run the overdue timers");
     }
     let result = json!({
         "tasks": { "imported": tally.created, "id_in_use": tally.taken, "overdue": tally.past, "rejected": tally.refused },

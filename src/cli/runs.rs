@@ -29,7 +29,7 @@ Examples:
   xcron runs --task clearing -o wide
   xcron runs --label team=billing -o json
 
-Runs are kept for 7 days. One-shots that succeeded, or were deleted before any attempt, are only counted: see 'xcron stats'.";
+Runs are kept for 7 days. Timers that succeeded, or were deleted before any attempt, are only counted: see 'xcron stats'.";
 
 /// By default, at most this many running runs, and as many retrying runs, are listed before the finished ones.
 const IN_PROGRESS_SHOWN: u32 = 10;
@@ -87,7 +87,7 @@ const RUNS: Table<Run> = Table {
         Column::id("webhook-id", |run: &Run| optional(run.fire_id.as_ref())).wide(),
     ],
     id: |run| optional(run.fire_id.as_ref()),
-    if_empty: "no runs; one-shots that succeeded are only counted: see 'xcron stats'",
+    if_empty: "no runs; timers that succeeded are only counted: see 'xcron stats'",
 };
 
 pub(super) fn run(args: &Args) -> anyhow::Result<ExitCode> {

@@ -215,7 +215,7 @@ impl Request<TaskRevision> {
     }
 
     /// When replacing or updating a task, restarts the countdown of its `after` schedule from now, even if the task is
-    /// unchanged, running or finished. An edit needs it to give a new run to a one-shot that has been sent.
+    /// unchanged, running or finished. An edit needs it to give a new run to a timer that has been sent.
     pub fn restart(self) -> Self {
         self.param("restart", true)
     }

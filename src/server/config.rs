@@ -234,7 +234,7 @@ settings! {
         /// this off
         #[serde(deserialize_with = "units::millis")]
         preconnect_ms: u64 = 1_500, "MS", in 0..=30_000;
-        /// Maximum delivered one-shots whose outcomes are recorded up to a second later during a burst. A crash repeats them. 0
+        /// Maximum delivered timers whose outcomes are recorded up to a second later during a burst. A crash repeats them. 0
         /// records each at once
         unrecorded_max: u32 = 50_000, "COUNT", in 0..=10_000_000;
     }

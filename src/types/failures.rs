@@ -165,7 +165,7 @@ named_enum! {
 #[non_exhaustive]
 pub struct EditQuery {
     /// Keep or cancel all unfinished runs. By default, a new schedule cancels only those whose due times it does not
-    /// include, and never a running job. Has no effect on a one-shot.
+    /// include, and never a running job. Has no effect on a timer.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub open_runs: Option<OpenRuns>,
     /// The reason for the edit, in up to 256 characters. A recurring task keeps it with the new revision.

@@ -23,7 +23,7 @@ pub struct HealthReport {
     pub overdue: u64,
     /// The number of open failures, including those whose tasks have expired.
     pub open_failures: u64,
-    /// The findings, most severe first. Recurring tasks come before one-shots, and the newest troubles first.
+    /// The findings, most severe first. Recurring tasks come before timers, and the newest troubles first.
     pub findings: Vec<HealthFinding>,
 }
 

@@ -168,7 +168,7 @@ pub struct Operation {
     /// How many of those needed no change.
     #[serde(default)]
     pub unchanged: u64,
-    /// For `delete`: the deleted one-shots whose callback came first. Omitted if there are none.
+    /// For `delete`: the deleted timers whose callback came first. Omitted if there are none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fired: Option<FiredTasks>,
     /// The number of tasks for which the action failed.
@@ -209,7 +209,7 @@ impl Operation {
     }
 }
 
-/// The one-shots that a bulk delete came too late for.
+/// The timers that a bulk delete came too late for.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct FiredTasks {

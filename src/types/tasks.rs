@@ -64,7 +64,7 @@ pub struct ReplaceQuery {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[non_exhaustive]
 pub struct UpdateQuery {
-    /// Allow a new run of a one-shot that was or may have been sent, and count `schedule.after` from now. Defaults to
+    /// Allow a new run of a timer that was or may have been sent, and count `schedule.after` from now. Defaults to
     /// `false`.
     #[serde(skip_serializing_if = "Option::is_none")]
     #[schemars(example = false)]

@@ -99,7 +99,7 @@ headers! {
     RESPONSE_HEADERS:
     STOP "xcron-stop" "With `true`, the task ends after this attempt.";
     DELIVERY "webhook-delivery" "With `abort-message`, this run is not retried.";
-    BUSY "xcron-busy" "With `true` and the status 429, nothing was done: a one-shot is sent again without using up an attempt.";
+    BUSY "xcron-busy" "With `true` and the status 429, nothing was done: a timer is sent again without using up an attempt.";
     CAPTURE "xcron-capture" "With `true`, even a successful response is kept with the run, unless `capture` is `never`.";
     HANDLER_MS "xcron-handler-ms" "The milliseconds that an SDK spent on a transactional timer. A much slower response shows a queue.";
     BATCH_MAX "xcron-batch-max" "How many transactional timers of a backlog an SDK offers to take in one request.";

@@ -32,7 +32,7 @@ pub(super) struct Update {
     /// JSON that is merged into the body: fields that it does not mention are kept, and null removes a field
     #[arg(long, value_name = "JSON|@FILE", conflicts_with_all = ["body", "replace_body"])]
     merge_body: Option<String>,
-    /// Allow a new run of a one-shot that has been sent, and count its --after from now
+    /// Allow a new run of a timer that has been sent, and count its --after from now
     #[arg(long)]
     restart: bool,
     /// Reset an option to its default; `any` lets --cron replace all entries of a combined schedule; can be repeated

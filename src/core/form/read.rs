@@ -399,7 +399,7 @@ fn misfire(api::Misfire { policy, grace, .. }: api::Misfire, is_periodic: bool) 
     // Responses and exports show the default policy beside a grace, so it is accepted.
     if policy != MisfirePolicy::default() && !is_periodic {
         return Err(malformed(
-            "`misfire.policy` requires a recurring schedule: a one-shot supports only `misfire.grace`",
+            "`misfire.policy` requires a recurring schedule: a timer supports only `misfire.grace`",
         ));
     }
     let grace_ms = duration_within("misfire.grace", grace, 1..=RETENTION_MS_MAX)?;

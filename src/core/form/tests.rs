@@ -206,7 +206,7 @@ fn wrong_schedules_are_refused_with_their_field() {
         (
             r#""after":"1m""#,
             r#","misfire":{"policy":"all"}"#,
-            "a one-shot supports only `misfire.grace`",
+            "a timer supports only `misfire.grace`",
         ),
         (
             r#""every":"1m""#,

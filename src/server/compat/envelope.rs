@@ -75,14 +75,14 @@ pub(super) struct OriginalTask<'a> {
     task_id: &'a str,
     /// When the task was created, in Unix seconds.
     create_time: String,
-    /// 1 for a recurring task, 2 for a one-shot.
+    /// 1 for a recurring task, 2 for a timer.
     r#type: u8,
-    /// The cron expression, or the time of a one-shot in Unix seconds.
+    /// The cron expression, or the time of a timer in Unix seconds.
     format: String,
     /// Only if `format` does not show the whole schedule.
     #[serde(skip_serializing_if = "Option::is_none")]
     schedule: Option<api::Schedule>,
-    /// The exact time of a one-shot, if `format` does not show it.
+    /// The exact time of a timer, if `format` does not show it.
     #[serde(skip_serializing_if = "Option::is_none")]
     at: Option<Timestamp>,
     /// The number of delivered runs.

@@ -25,7 +25,7 @@ mod options;
 pub(super) const CREATE_FIELDS: [&str; 6] = ["type", "format", "timezone", "task_id", "callback", "delivery"];
 pub(super) const CALLBACK_FIELDS: [&str; 2] = ["url", "body"];
 
-/// Digits of a one-shot's time: Unix seconds from 2001 to 2286.
+/// Digits of a timer's time: Unix seconds from 2001 to 2286.
 const SECONDS_DIGITS: usize = 10;
 /// The codes that have no problem code of their own.
 const NOT_TEN_DIGITS: u16 = 1001;
@@ -154,7 +154,7 @@ impl CreateFields<'_> {
             Some(1) => recurring(&self.format, self.timezone.as_deref(), now_ms)?,
             Some(2) => once(&self.format)?,
             _ => {
-                let message = "`type` must be 1 (recurring: `format` is a cron expression) or 2 (one-shot: `format` is Unix seconds)";
+                let message = "`type` must be 1 (recurring: `format` is a cron expression) or 2 (timer: `format` is Unix seconds)";
                 return Err(ApiError::malformed(message).with_original_code(UNKNOWN_TYPE));
             }
         };

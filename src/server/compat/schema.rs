@@ -50,7 +50,7 @@ impl JsonSchema for CreateTask {
             "type": "object",
             "required": ["type", "format", "callback"],
             "properties": {
-                "type": {"type": "integer", "minimum": 1, "maximum": 2, "description": "1 for a recurring task, 2 for a one-shot."},
+                "type": {"type": "integer", "minimum": 1, "maximum": 2, "description": "1 for a recurring task, 2 for a timer."},
                 "format": {
                     "anyOf": [
                         {"type": "string", "maxLength": CRON_BYTES_MAX},

@@ -61,7 +61,7 @@ fn error_wording_for_time_field(done: &'static str, field: &'static str) -> Erro
 static PAUSE: Operation = Operation {
     id: "pauseTask",
     summary: "Pause a task",
-    description: "A recurring task skips the runs that are due during the pause. A one-shot and pending retries wait until it ends.",
+    description: "A recurring task skips the runs that are due during the pause. A timer and pending retries wait until it ends.",
     problems: &[WRITES, ACTIONS, &[Code::Finished, Code::Past]],
     examples: &[r#"{"until":"2100-01-01T08:00:00Z","note":"the target is moving"}"#],
     ..Operation::post("/v1/tasks/{id}/pause")

@@ -28,7 +28,7 @@ static LIST: Operation = Operation {
     summary: "List the audit log",
     description: "Returns the entries of all nodes, newest first, and by default 1,000 on a page. Each node lists its last 10,000 \
                   changes, 1,000 reads and 1,000 denied requests. The caller with the most entries loses them first. `audit.log` and \
-                  `refused.log` in its data directory hold more. Writes to one-time tasks are recorded only if `audit_writes` is set.",
+                  `refused.log` in its data directory hold more. Writes to timers are recorded only if `audit_writes` is set.",
     scope: Some(Scope::Admin),
     ..Operation::get("/v1/audit")
 };

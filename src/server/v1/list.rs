@@ -58,7 +58,7 @@ static LIST: Operation = Operation {
 struct Filter {
     namespace: Namespace,
     status: Option<StatusFilter>,
-    /// `true` for recurring tasks, `false` for one-shots.
+    /// `true` for recurring tasks, `false` for timers.
     is_periodic: Option<bool>,
     has_failed: bool,
     has_period: bool,

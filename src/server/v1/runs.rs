@@ -31,7 +31,7 @@ static LIST: Operation = Operation {
     id: "listRuns",
     summary: "List runs",
     description: "The finished runs of the last 7 days, newest first: those of recurring tasks, long jobs, manual retries, and every run \
-                  that was not delivered, except for one-shots that were cancelled before any attempt. With `status`, the runs in progress. A \
+                  that was not delivered, except for timers that were cancelled before any attempt. With `status`, the runs in progress. A \
                   page may be short or empty before the last one.",
     problems: &[READS],
     ..Operation::get("/v1/runs")

@@ -182,7 +182,7 @@ static REPLACE: Operation = Operation {
     description: "After the response, no attempt starts with the old definition. A request that changes nothing succeeds and \
                   keeps the revision. An edited `GET` response with an unchanged schedule keeps the task's due time, and \
                   does not run a finished task again. It is refused if its `revision` is outdated, or if it would send a \
-                  one-shot again without `restart`. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer. \
+                  timer again without `restart`. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer. \
                   An omitted field that a client may not know, such as `period`, may keep its stored value, which \
                   `notes` then says. To remove such a field, set it to `null`, or send the header `xcron-known-fields: *`.",
     problems: &[
@@ -255,7 +255,7 @@ static UPDATE: Operation = Operation {
     id: "patchTask",
     summary: "Update a task",
     description: "The body is a JSON merge patch (RFC 7396): omitted fields are kept, and `null` resets a field to its default. \
-                  Another kind of schedule replaces the stored kind. A one-shot that was or may have been sent gets a new \
+                  Another kind of schedule replaces the stored kind. A timer that was or may have been sent gets a new \
                   run only with `restart`.",
     problems: &[WRITES, DEFINITIONS, CONDITIONS, &[Code::Finished, Code::AlreadySent]],
     examples: &[r#"{"callback":{"body":{"day":null,"night":1}}}"#],

@@ -144,7 +144,7 @@ codes! {
         "The task has no failed run with this id, or the run was already retried."
         "`GET /v1/fires` lists the failed runs that can be retried.";
     AlreadySent: 409 "already_sent" "Callback may have been sent"
-        "The callback was or may have been sent, and the request is a delete with `if_unsent`, or would give a one-shot a new run. The task goes on with any retries."
+        "The callback was or may have been sent, and the request is a delete with `if_unsent`, or would give a timer a new run. The task goes on with any retries."
         "Let the receiver decide, delete the task without `if_unsent`, or edit it with `restart=true`.";
     NothingToRun: 409 "nothing_to_run" "No period to run"
         "The task has no open period, or the named one is waiting, is running or is not due yet."

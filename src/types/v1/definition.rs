@@ -69,7 +69,7 @@ object! {
         /// How to handle runs that were missed, for example while the cluster was down.
         misfire: Option<Misfire> => MisfirePatch,
         /// How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it,
-        /// `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot.
+        /// `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a timer.
         overlap: Option<Overlap> => Overlap,
         /// The HTTP request that each run sends.
         callback: Callback => CallbackPatch,

@@ -209,7 +209,7 @@ named_enum! {
         /// A backfill (a requested run for a past due time) succeeded for the same due time.
         Backfill = "backfill",
         /// A later run did the work: it processed everything since `last_success`, which includes the failed run's
-        /// share, or a one-shot was rescheduled and then succeeded.
+        /// share, or a timer was rescheduled and then succeeded.
         LaterRun = "later_run",
         /// The run's job reported success after the run had already been recorded as ended.
         LateSuccess = "late_success",

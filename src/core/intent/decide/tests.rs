@@ -253,7 +253,7 @@ fn a_put_of_the_same_definition_changes_nothing_unless_the_task_has_ended() {
     let ended = but(has(fired.clone(), 0), |state| state.life = Life::Finished);
     assert!(
         is_done(&ended, put(&fired, Condition::None)),
-        "a one-shot does not start again"
+        "a timer does not start again"
     );
 }
 

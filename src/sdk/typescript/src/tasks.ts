@@ -26,7 +26,7 @@ export interface EditOptions extends ConditionalOptions {
   openRuns?: "keep" | "cancel" | undefined;
   /**
    * Counts `schedule.after` from now, even if the task is unchanged, running or finished. An edit needs it to give a new
-   * run to a one-shot that has been sent.
+   * run to a timer that has been sent.
    */
   restart?: boolean | undefined;
 }

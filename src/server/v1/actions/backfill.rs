@@ -57,7 +57,7 @@ pub(super) async fn backfill(
     let mut view = read_task(&api, action.timeout, id.clone()).await?;
     let definition = &mut view.task.definition;
     if !definition.schedule.is_periodic() {
-        let message = "only a recurring task can be backfilled; use POST /v1/tasks/{id}/run to run a one-shot again";
+        let message = "only a recurring task can be backfilled; use POST /v1/tasks/{id}/run to run a timer again";
         return Err(ApiError::new(Code::BadSchedule, message));
     }
 

@@ -144,7 +144,7 @@ def patch_task(
 ) -> Call[TaskWritten]:
     """Changes the given fields, as a JSON Merge Patch: `None` restores a field's default.
 
-    A one-shot that has been sent gets a new run only with `restart`, which also counts `schedule.after` from now.
+    A timer that has been sent gets a new run only with `restart`, which also counts `schedule.after` from now.
     """
     params = {"restart": restart or None, "open_runs": open_runs}
     return Call("PATCH", _path("tasks", task_id), IDEMPOTENT, patch, params, _if_match(if_match), idempotency_key)

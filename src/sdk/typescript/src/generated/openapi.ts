@@ -235,7 +235,7 @@ export interface paths {
         };
         /**
          * List the audit log
-         * @description Returns the entries of all nodes, newest first, and by default 1,000 on a page. Each node lists its last 10,000 changes, 1,000 reads and 1,000 denied requests. The caller with the most entries loses them first. `audit.log` and `refused.log` in its data directory hold more. Writes to one-time tasks are recorded only if `audit_writes` is set.
+         * @description Returns the entries of all nodes, newest first, and by default 1,000 on a page. Each node lists its last 10,000 changes, 1,000 reads and 1,000 denied requests. The caller with the most entries loses them first. `audit.log` and `refused.log` in its data directory hold more. Writes to timers are recorded only if `audit_writes` is set.
          */
         get: operations["audit"];
         put?: never;
@@ -1230,7 +1230,7 @@ export interface paths {
         };
         /**
          * List runs
-         * @description The finished runs of the last 7 days, newest first: those of recurring tasks, long jobs, manual retries, and every run that was not delivered, except for one-shots that were cancelled before any attempt. With `status`, the runs in progress. A page may be short or empty before the last one.
+         * @description The finished runs of the last 7 days, newest first: those of recurring tasks, long jobs, manual retries, and every run that was not delivered, except for timers that were cancelled before any attempt. With `status`, the runs in progress. A page may be short or empty before the last one.
          */
         get: operations["listRuns"];
         put?: never;
@@ -1339,7 +1339,7 @@ export interface paths {
         get: operations["getTask"];
         /**
          * Create or replace a task
-         * @description After the response, no attempt starts with the old definition. A request that changes nothing succeeds and keeps the revision. An edited `GET` response with an unchanged schedule keeps the task's due time, and does not run a finished task again. It is refused if its `revision` is outdated, or if it would send a one-shot again without `restart`. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer. An omitted field that a client may not know, such as `period`, may keep its stored value, which `notes` then says. To remove such a field, set it to `null`, or send the header `xcron-known-fields: *`.
+         * @description After the response, no attempt starts with the old definition. A request that changes nothing succeeds and keeps the revision. An edited `GET` response with an unchanged schedule keeps the task's due time, and does not run a finished task again. It is refused if its `revision` is outdated, or if it would send a timer again without `restart`. `revive` reuses the id of a deleted task, and `restart` makes a debounce timer. An omitted field that a client may not know, such as `period`, may keep its stored value, which `notes` then says. To remove such a field, set it to `null`, or send the header `xcron-known-fields: *`.
          */
         put: operations["putTask"];
         post?: never;
@@ -1352,7 +1352,7 @@ export interface paths {
         head?: never;
         /**
          * Update a task
-         * @description The body is a JSON merge patch (RFC 7396): omitted fields are kept, and `null` resets a field to its default. Another kind of schedule replaces the stored kind. A one-shot that was or may have been sent gets a new run only with `restart`.
+         * @description The body is a JSON merge patch (RFC 7396): omitted fields are kept, and `null` resets a field to its default. Another kind of schedule replaces the stored kind. A timer that was or may have been sent gets a new run only with `restart`.
          */
         patch: operations["patchTask"];
         trace?: never;
@@ -1528,7 +1528,7 @@ export interface paths {
         put?: never;
         /**
          * Pause a task
-         * @description A recurring task skips the runs that are due during the pause. A one-shot and pending retries wait until it ends.
+         * @description A recurring task skips the runs that are due during the pause. A timer and pending retries wait until it ends.
          */
         post: operations["pauseTask"];
         delete?: never;
@@ -2993,7 +2993,7 @@ export interface components {
             task_id?: string;
             /** @description For type 1, the IANA time zone of `format`. Default: `UTC`. */
             timezone?: string;
-            /** @description 1 for a recurring task, 2 for a one-shot. */
+            /** @description 1 for a recurring task, 2 for a timer. */
             type: number;
         };
         /** @description The HTTP request that each run sends. */
@@ -3082,7 +3082,7 @@ export interface components {
              * @example 1h30m
              */
             overdue_after?: string | null;
-            /** @description How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
+            /** @description How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a timer. */
             overlap?: components["schemas"]["Overlap"] | null;
             /** @description The name of whatever manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
             owner?: string | null;
@@ -3127,7 +3127,7 @@ export interface components {
              * @example 1h30m
              */
             overdue_after?: string | null;
-            /** @description How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
+            /** @description How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a timer. */
             overlap?: components["schemas"]["Overlap"] | null;
             /** @description The name of whatever manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
             owner?: string | null;
@@ -3544,7 +3544,7 @@ export interface components {
          * @enum {string}
          */
         Fired: "no" | "yes" | "maybe";
-        /** @description The one-shots that a bulk delete came too late for. */
+        /** @description The timers that a bulk delete came too late for. */
         FiredTasks: {
             /** @description The number of tasks whose callback may have been sent. */
             maybe: number;
@@ -3730,7 +3730,7 @@ export interface components {
         };
         /** @description Unfinished work and other problems, as far as the token may see them. */
         HealthReport: {
-            /** @description The findings, most severe first. Recurring tasks come before one-shots, and the newest troubles first. */
+            /** @description The findings, most severe first. Recurring tasks come before timers, and the newest troubles first. */
             findings: components["schemas"]["HealthFinding"][];
             /** @description The only namespace that the report covers. Omitted if it covers the whole cluster. */
             namespace?: string | null;
@@ -4009,7 +4009,7 @@ export interface components {
              * @example 1h30m
              */
             overdue_after?: string | null;
-            /** @description How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
+            /** @description How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a timer. */
             overlap?: components["schemas"]["Overlap"] | null;
             /** @description The name of whatever manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
             owner?: string | null;
@@ -4254,7 +4254,7 @@ export interface components {
             errors: components["schemas"]["OperationError"][];
             /** @description The filter, exactly as it was sent. */
             filter: unknown;
-            /** @description For `delete`: the deleted one-shots whose callback came first. Omitted if there are none. */
+            /** @description For `delete`: the deleted timers whose callback came first. Omitted if there are none. */
             fired?: components["schemas"]["FiredTasks"] | null;
             /** @description The operation's id. */
             id: string;
@@ -4309,7 +4309,7 @@ export interface components {
         OriginalTask: {
             /**
              * Format: date-time
-             * @description The exact time of a one-shot, if `format` does not show it.
+             * @description The exact time of a timer, if `format` does not show it.
              */
             at?: string | null;
             callback: components["schemas"]["OriginalCallback"];
@@ -4317,7 +4317,7 @@ export interface components {
             create_time: string;
             /** @description Only for an at-most-once task. */
             delivery?: components["schemas"]["Delivery"] | null;
-            /** @description The cron expression, or the time of a one-shot in Unix seconds. */
+            /** @description The cron expression, or the time of a timer in Unix seconds. */
             format: string;
             /** @description The number of delivered runs. */
             run_count: number;
@@ -4326,7 +4326,7 @@ export interface components {
             /** @description The number of skipped runs. Only for an at-most-once task. */
             skipped_count?: number | null;
             task_id: string;
-            /** @description 1 for a recurring task, 2 for a one-shot. */
+            /** @description 1 for a recurring task, 2 for a timer. */
             type: number;
         };
         OriginalTaskId: {
@@ -5661,7 +5661,7 @@ export interface components {
              * @example 1h30m
              */
             overdue_after?: string | null;
-            /** @description How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot. */
+            /** @description How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it, `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a timer. */
             overlap?: components["schemas"]["Overlap"] | null;
             /** @description The name of whatever manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of its own owner. */
             owner?: string | null;
@@ -11481,7 +11481,7 @@ export interface operations {
                  * @example true
                  */
                 dry_run?: boolean;
-                /** @description Keep or cancel all unfinished runs. By default, a new schedule cancels only those whose due times it does not include, and never a running job. Has no effect on a one-shot. */
+                /** @description Keep or cancel all unfinished runs. By default, a new schedule cancels only those whose due times it does not include, and never a running job. Has no effect on a timer. */
                 open_runs?: components["schemas"]["OpenRuns"];
                 /** @description The reason for the edit, in up to 256 characters. A recurring task keeps it with the new revision. */
                 note?: string;
@@ -11801,12 +11801,12 @@ export interface operations {
                  * @example true
                  */
                 dry_run?: boolean;
-                /** @description Keep or cancel all unfinished runs. By default, a new schedule cancels only those whose due times it does not include, and never a running job. Has no effect on a one-shot. */
+                /** @description Keep or cancel all unfinished runs. By default, a new schedule cancels only those whose due times it does not include, and never a running job. Has no effect on a timer. */
                 open_runs?: components["schemas"]["OpenRuns"];
                 /** @description The reason for the edit, in up to 256 characters. A recurring task keeps it with the new revision. */
                 note?: string;
                 /**
-                 * @description Allow a new run of a one-shot that was or may have been sent, and count `schedule.after` from now. Defaults to `false`.
+                 * @description Allow a new run of a timer that was or may have been sent, and count `schedule.after` from now. Defaults to `false`.
                  * @example false
                  */
                 restart?: boolean;
@@ -13598,7 +13598,7 @@ export interface operations {
                  * @example true
                  */
                 dry_run?: boolean;
-                /** @description Keep or cancel all unfinished runs. By default, a new schedule cancels only those whose due times it does not include, and never a running job. Has no effect on a one-shot. */
+                /** @description Keep or cancel all unfinished runs. By default, a new schedule cancels only those whose due times it does not include, and never a running job. Has no effect on a timer. */
                 open_runs?: components["schemas"]["OpenRuns"];
                 /** @description The reason for the edit, in up to 256 characters. A recurring task keeps it with the new revision. */
                 note?: string;
@@ -15123,7 +15123,7 @@ export interface operations {
                     "webhook-delivery"?: string;
                     /** @description How many transactional timers of a backlog an SDK offers to take in one request. */
                     "xcron-batch-max"?: string;
-                    /** @description With `true` and the status 429, nothing was done: a one-shot is sent again without using up an attempt. */
+                    /** @description With `true` and the status 429, nothing was done: a timer is sent again without using up an attempt. */
                     "xcron-busy"?: string;
                     /** @description With `true`, even a successful response is kept with the run, unless `capture` is `never`. */
                     "xcron-capture"?: string;
@@ -15142,7 +15142,7 @@ export interface operations {
                     "webhook-delivery"?: string;
                     /** @description How many transactional timers of a backlog an SDK offers to take in one request. */
                     "xcron-batch-max"?: string;
-                    /** @description With `true` and the status 429, nothing was done: a one-shot is sent again without using up an attempt. */
+                    /** @description With `true` and the status 429, nothing was done: a timer is sent again without using up an attempt. */
                     "xcron-busy"?: string;
                     /** @description With `true`, even a successful response is kept with the run, unless `capture` is `never`. */
                     "xcron-capture"?: string;
@@ -15161,7 +15161,7 @@ export interface operations {
                     "webhook-delivery"?: string;
                     /** @description How many transactional timers of a backlog an SDK offers to take in one request. */
                     "xcron-batch-max"?: string;
-                    /** @description With `true` and the status 429, nothing was done: a one-shot is sent again without using up an attempt. */
+                    /** @description With `true` and the status 429, nothing was done: a timer is sent again without using up an attempt. */
                     "xcron-busy"?: string;
                     /** @description With `true`, even a successful response is kept with the run, unless `capture` is `never`. */
                     "xcron-capture"?: string;
@@ -15180,7 +15180,7 @@ export interface operations {
                     "webhook-delivery"?: string;
                     /** @description How many transactional timers of a backlog an SDK offers to take in one request. */
                     "xcron-batch-max"?: string;
-                    /** @description With `true` and the status 429, nothing was done: a one-shot is sent again without using up an attempt. */
+                    /** @description With `true` and the status 429, nothing was done: a timer is sent again without using up an attempt. */
                     "xcron-busy"?: string;
                     /** @description With `true`, even a successful response is kept with the run, unless `capture` is `never`. */
                     "xcron-capture"?: string;

@@ -465,7 +465,7 @@ class Definition(TypedDict):
     is cancelled. Default: `15m`, or longer for work that is making progress, such as a running job."""
     overlap: NotRequired[Overlap | None]
     """How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it,
-    `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
+    `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a timer."""
     owner: NotRequired[str | None]
     """The name of whatever manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of
     its own owner."""
@@ -515,7 +515,7 @@ class NewTask(TypedDict):
     is cancelled. Default: `15m`, or longer for work that is making progress, such as a running job."""
     overlap: NotRequired[Overlap | None]
     """How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it,
-    `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
+    `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a timer."""
     owner: NotRequired[str | None]
     """The name of whatever manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of
     its own owner."""
@@ -566,7 +566,7 @@ class DefinitionPatch(TypedDict):
     is cancelled. Default: `15m`, or longer for work that is making progress, such as a running job."""
     overlap: NotRequired[Overlap | None]
     """How to handle a run that is due while the previous one is unfinished: `allow` starts it, `skip` skips it,
-    `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a one-shot."""
+    `queue_one` lets the latest one wait. Default: `queue_one` for a recurring task, `allow` for a timer."""
     owner: NotRequired[str | None]
     """The name of whatever manages the task, such as a repository. `xcron apply --prune` deletes only the tasks of
     its own owner."""
