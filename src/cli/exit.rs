@@ -194,7 +194,9 @@ fn needs_time_zone(problem: &Problem) -> bool {
 }
 
 fn is_bad_interval(problem: &Problem) -> bool {
-    problem.code == Code::BadSchedule && problem.errors.iter().any(|field| field.pointer.ends_with("/every"))
+    let mut pointers = problem.errors.iter().map(|field| field.pointer.as_str());
+    problem.code == Code::BadSchedule
+        && pointers.any(|pointer| pointer.ends_with("/every") || pointer.ends_with("/anchor"))
 }
 
 fn problem_advice(code: &Code) -> Option<&'static str> {
@@ -321,6 +323,7 @@ mod tests {
             ("/schedule/at", "--timezone"),
             ("/schedule/cron", "cron next"),
             ("/schedule/every", "--every"),
+            ("/schedule/anchor", "--every"),
         ] {
             let mut problem = Box::new(Problem::new(Code::BadSchedule, "reworded"));
             problem.errors.push(FieldError {

@@ -463,7 +463,8 @@ fn with_advice(told: Phrase<'static>, reason: Reason, language: Language) -> Phr
 /// Why a fire had no result.
 fn why(reason: Reason, language: Language) -> Phrase<'static> {
     match reason {
-        Reason::Misfire => language.t("{}: skipped because no node was available."),
+        // A new leader cannot tell why the due times before its term did not run.
+        Reason::Misfire => language.t("{}: skipped because no node was available, or an earlier run was unfinished."),
         Reason::Overlap => language.t("{}: skipped because an earlier run was still in progress."),
         Reason::Paused => language.t("{}: skipped because the task was paused."),
         Reason::Asked => language.t("{}: skipped at a client's request."),

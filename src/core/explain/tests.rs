@@ -74,7 +74,7 @@ fn a_task_is_told_from_its_schedule_to_its_latest_fires() {
         "Paused since 1970-01-01T01:00:00.000Z until further notice (audit).",
         "If the task is resumed in time, the next run is at 1970-01-02T01:00:00.000Z.",
         "has had 2 attempts; the last ended with http_503. It will be retried when the task is resumed.",
-        "2 runs starting at 1970-01-01T00:00:00.000Z: skipped because no node was available.",
+        "2 runs starting at 1970-01-01T00:00:00.000Z: skipped because no node was available, or an earlier run was unfinished.",
     ] {
         assert!(told.contains(part), "{part}\n{told}");
     }

@@ -25,8 +25,9 @@ const FILE_ENV: &str = "XCRON_CONFIG";
 
 /// A setting that no longer exists. It is refused wherever it is given, because ignoring it would end its protection.
 const REMOVED_KEY: &str = "downgrade_to";
-const REMOVED_STEP: &str = "downgrade_to (XCRON_DOWNGRADE_TO) no longer exists. First remove it and allow_downgrade on every node, and restart \
-                            each with xcron 0.6.0. Then upgrade, with allow_downgrade to keep a downgrade to 0.6.0 possible";
+const REMOVED_STEP: &str = "downgrade_to (XCRON_DOWNGRADE_TO) no longer exists. If it is empty, delete it. Otherwise, first remove it \
+                            and allow_downgrade on every node, and restart each with xcron 0.6.0. Then upgrade, with \
+                            allow_downgrade to keep a downgrade to 0.6.0 possible";
 
 /// The settings from flags and variables, and the path of the file. A command includes it with `#[command(flatten)]`.
 #[derive(Clone, Debug)]

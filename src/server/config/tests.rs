@@ -39,7 +39,7 @@ fn defaults_are_valid_and_loopback() {
 #[test]
 fn a_removed_setting_in_a_file_names_the_upgrade_step() {
     let refusal = refusal("downgrade_to = \"\"");
-    assert!(refusal.contains("First remove it"), "{refusal}");
+    assert!(refusal.contains("first remove it"), "{refusal}");
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn a_removed_flag_names_the_upgrade_step() {
         .try_get_matches_from(["xcron", "--downgrade-to", "1"])
         .expect_err("removed")
         .to_string();
-    assert!(refusal.contains("First remove it"), "{refusal}");
+    assert!(refusal.contains("first remove it"), "{refusal}");
 }
 
 #[test]

@@ -285,7 +285,9 @@ impl ApiResource for Rule {
         }
 
         if rule.when.is_fallback && !request.api.directory.is_upgraded() {
-            return Err(malformed("`when.fallback` needs this release on all nodes"));
+            return Err(malformed(
+                "`when.fallback` needs this release on all nodes, without allow_downgrade",
+            ));
         }
         refuse_cluster_without_incidents(&rule, request)?;
         Ok(rule)

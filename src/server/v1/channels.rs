@@ -304,7 +304,7 @@ fn refuse_kind_during_upgrade(request: &ResourceRequest, kind: ChannelKind) -> R
     let is_in_use = request.directory.channels.values().any(|channel| channel.kind == kind);
     if is_new && !is_in_use && !request.api.directory.is_upgraded() {
         return Err(malformed(format!(
-            "a {kind} channel needs this release on every node: complete the upgrade first (see 'xcron cluster status')"
+            "a {kind} channel needs this release on every node, without allow_downgrade: complete the upgrade first"
         )));
     }
     Ok(())

@@ -257,7 +257,7 @@ fn check_end_of_pause(api: &ApiState, until: Timestamp, now_ms: u64) -> Result<(
         return Err(must_be("until", format!("at most {PAUSE_DAYS_MAX} days from now")).into());
     }
     if !api.directory.is_upgraded() {
-        let message = "`until` needs this release on all nodes: complete the upgrade, or pause without an end";
+        let message = "`until` needs this release on all nodes, without allow_downgrade: complete the upgrade, or pause without an end";
         return Err(ApiError::malformed(message));
     }
     Ok(())
