@@ -1,5 +1,5 @@
-//! *Spent* due times: those that a client has skipped or run ahead of time. No change of the schedule or the calendar
-//! may make one run again.
+//! *Spent* due times: those that a client has skipped, or whose run took place at another time. No change of the
+//! schedule or the calendar may make one run again.
 
 use crate::form::schedule::TIMEZONE_DEFAULT;
 use crate::reason::Reason;
@@ -26,39 +26,68 @@ pub(crate) fn skip_spent_due_times(timetable: &Timetable, state: &TaskState, due
     Some(due_ms)
 }
 
-/// The future due times of a `new` timetable that take the place of spent ones of the task `old`, and are not marked
-/// yet. Two due times correspond if each is the only one on the same date in its schedule's zone.
-pub(crate) fn moved_within_their_days(
-    old: &Task,
-    new: &Timetable,
-    new_zone: Option<&str>,
-    state: &TaskState,
-    now_ms: u64,
-) -> Vec<u64> {
-    let clock = |zone: Option<&str>| LocalClock::new(zone.unwrap_or(TIMEZONE_DEFAULT));
-    let (Ok(Some(old_timetable)), Ok(old_clock), Ok(new_clock)) =
-        (old.timetable(), clock(old.definition.timezone()), clock(new_zone))
-    else {
-        return Vec::new();
-    };
-    if old_timetable.fixed_delay_ms().is_some() || new.fixed_delay_ms().is_some() {
-        return Vec::new();
+/// Pairs the due times of a task's old and new schedule. Two due times correspond if each is the only one on the same
+/// date in its schedule's zone.
+pub(crate) struct SameDays {
+    old: Timetable,
+    new: Timetable,
+    old_clock: LocalClock,
+    new_clock: LocalClock,
+}
+
+/// The due time of one date, before and after an edit.
+#[derive(Clone, Copy)]
+pub(crate) struct DuePair {
+    pub(crate) old_ms: u64,
+    pub(crate) new_ms: u64,
+}
+
+impl SameDays {
+    /// Returns `None` unless both schedules have set times.
+    pub(crate) fn of(old: &Task, new: Timetable, new_zone: Option<&str>) -> Option<Self> {
+        let clock = |zone: Option<&str>| LocalClock::new(zone.unwrap_or(TIMEZONE_DEFAULT)).ok();
+        let old_timetable = old.timetable().ok()??;
+        if old_timetable.fixed_delay_ms().is_some() || new.fixed_delay_ms().is_some() {
+            return None;
+        }
+
+        Some(Self {
+            old: old_timetable,
+            new,
+            old_clock: clock(old.definition.timezone())?,
+            new_clock: clock(new_zone)?,
+        })
     }
 
-    let marked: Vec<u64> = spent(new, state).collect();
-    let mut moved = Vec::new();
-    for spent_ms in spent(&old_timetable, state).filter(|spent_ms| spent_ms + DATE_OVER_MS > now_ms) {
-        let day = old_clock.day(spent_ms);
-        if only_due_time_on(day, &old_timetable, &old_clock) == Some(spent_ms)
-            && let Some(due_ms) = only_due_time_on(day, new, &new_clock)
-            && due_ms > now_ms
-            && !marked.contains(&due_ms)
-            && !moved.contains(&due_ms)
-        {
-            moved.push(due_ms);
-        }
+    /// The due times on the date that `at_ms` has in the old schedule's zone.
+    pub(crate) fn on_date_of(&self, at_ms: u64) -> Option<DuePair> {
+        let day = self.old_clock.day(at_ms);
+        Some(DuePair {
+            old_ms: only_due_time_on(day, &self.old, &self.old_clock)?,
+            new_ms: only_due_time_on(day, &self.new, &self.new_clock)?,
+        })
     }
-    moved
+
+    /// The new schedule's future due times that take the place of spent ones, and are not marked yet.
+    pub(crate) fn successors_of_spent(&self, state: &TaskState, now_ms: u64) -> Vec<u64> {
+        let mut moved = Vec::new();
+        for spent_ms in spent(&self.old, state).filter(|spent_ms| spent_ms + DATE_OVER_MS > now_ms) {
+            if let Some(DuePair { old_ms, new_ms }) = self.on_date_of(spent_ms)
+                && old_ms == spent_ms
+                && new_ms > now_ms
+                && !self.is_marked(state, new_ms)
+                && !moved.contains(&new_ms)
+            {
+                moved.push(new_ms);
+            }
+        }
+        moved
+    }
+
+    /// Whether this due time of the new schedule is already spent.
+    pub(crate) fn is_marked(&self, state: &TaskState, new_ms: u64) -> bool {
+        is_spent(&self.new, state, new_ms)
+    }
 }
 
 fn only_due_time_on(day: Day, timetable: &Timetable, clock: &LocalClock) -> Option<u64> {

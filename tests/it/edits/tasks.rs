@@ -239,6 +239,25 @@ async fn a_skipped_day_stays_skipped_at_another_hour_or_in_another_zone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_daily_run_that_moves_across_the_present_time_is_sent_once() {
+    // The edit comes at 08:00.
+    for (old_hour, new_hour) in [(7, 9), (9, 7)] {
+        let shop = Shop::open().await;
+        shop.put("t", json!({"schedule": {"cron": format!("0 {old_hour} * * *")}}))
+            .await;
+        shop.advance(8 * 60).await;
+
+        shop.patch_schedule(json!({"cron": format!("0 {new_hour} * * *")}))
+            .await;
+        shop.advance(15 * 60).await;
+
+        let task = shop.get("tasks/t").await;
+        assert_eq!(task["counts"]["delivered"], 1, "{task}");
+        assert_eq!(task["next_due_at"], format!("2027-01-02T0{new_hour}:00:00.000Z"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_skip_of_the_last_run_neither_blocks_an_edit_nor_is_undone_by_it() {
     for schedule in [
         json!({"after": "30m"}),

@@ -170,6 +170,11 @@ impl Play {
         self.reach(&format!("{edit:?}"));
         self.reach(&format!("{via:?}"));
         let is_moved = old.first != new.first;
+        let is_same_run =
+            self.report.script.story == Story::Clearing && (old.first - new.first).abs() < TICKS_PER_DAY / 2;
+        if is_moved && is_same_run {
+            self.follow_todays_run(old, new);
+        }
         // The general notes on a write's side effects do not say that today has two runs, or none.
         let is_noted = items(&response["notes"])
             .iter()
@@ -178,7 +183,7 @@ impl Play {
         if via == Via::Patch("open_runs=cancel") || is_moved && (is_order || via != Via::Patch("open_runs=keep")) {
             self.expected.endings.push((self.now, "updated"));
         }
-        if is_moved && !is_noted && self.changes_today(old, new) {
+        if is_moved && !is_same_run && !is_noted && self.changes_today(old, new) {
             self.fail(Fault::NotNoted, "today has two runs now, or none".to_owned());
         }
         // A one-shot whose schedule is sent with a change is due at that time again.
@@ -188,6 +193,17 @@ impl Play {
             self.follow_new_schedule(is_moved || is_noted).await;
         }
         Ok(response)
+    }
+
+    /// A daily run that moves by some hours across the present time is left out, or is sent at once.
+    fn follow_todays_run(&mut self, old: Definition, new: Definition) {
+        let of_day = self.tick() % TICKS_PER_DAY;
+        let new_tick = self.tick() - of_day + new.first;
+        if old.first <= of_day && of_day < new.first {
+            self.expected.waivers.entry(new_tick).or_insert(Waiver::Optional);
+        } else if new.first <= of_day && of_day < old.first {
+            self.expected.ask(time_of(new_tick), false);
+        }
     }
 
     /// Whether a daily run has moved across the present time, on a day that nothing else has changed.

@@ -2,6 +2,7 @@
 
 mod bytes;
 mod claims;
+mod daily;
 mod edits;
 mod events;
 mod failures;

@@ -10,11 +10,12 @@ use crate::intent::decide::{Decided, Decider, Decision, Undecided, success_respo
 use crate::intent::{Intent, Rejection};
 use crate::op::tracking::{NextDue, ScheduleChange, TrackingOp};
 use crate::op::{ExpectedState, Op};
-use crate::spent::{moved_within_their_days, skip_spent_due_times};
+use crate::spent::{SameDays, skip_spent_due_times};
 use crate::task::{Bounds, Definition, FireKey, LiveFire, Phase, Task, TaskState, Trigger};
 use xcron_schedule::Timetable;
 use xcron_types::failures::OpenRuns;
 
+mod daily;
 mod warnings;
 
 /// Two schedules with `max_runs` are treated as equal if this many of their next due times match.
@@ -90,14 +91,11 @@ impl<V: View> Decider<'_, V> {
         state: &TaskState,
     ) -> Decided<V> {
         let mut old_position = self.position_in_schedule(&old, state)?;
-        let mut newly_spent_ms = Vec::new();
-        if let Some(timetable) = self.timetable_with_calendar(definition, old.created_ms)? {
-            let spent = &mut old_position.state;
-            newly_spent_ms = moved_within_their_days(&old, &timetable, definition.timezone(), spent, self.at.now_ms);
-            spent
-                .tracking
-                .edit(|tracked| tracked.spent_due_times.extend(&newly_spent_ms));
-        }
+        let newly_spent_ms = self
+            .describe_schedule_edit(&old, definition, new_first_due_ms, &old_position)?
+            .newly_spent_due_times();
+        let tracking = &mut old_position.state.tracking;
+        tracking.edit(|tracked| tracked.spent_due_times.extend(&newly_spent_ms));
         let edit = self.describe_schedule_edit(&old, definition, new_first_due_ms, &old_position)?;
 
         let keeps_run_count = is_same_schedule || self.keeps_limit_of_runs(&old.definition, definition);
@@ -172,9 +170,16 @@ impl<V: View> Decider<'_, V> {
             None
         };
 
+        let new_timetable = self.timetable_with_calendar(new, old.created_ms)?;
         Ok(ScheduleEdit {
             old_timetable: timetable_if_valid(old),
-            new_timetable: self.timetable_with_calendar(new, old.created_ms)?,
+            same_days: new_timetable
+                .clone()
+                .and_then(|timetable| SameDays::of(old, timetable, new.timezone())),
+            new_timetable,
+            has_period: new.period.is_some() || old.definition.period.is_some(),
+            created_ms: old.created_ms,
+            latest_sent_ms: self.latest_sent_due_ms(&old_position.state)?,
             new_first_due_ms,
             old_position,
             state: &old_position.state,
@@ -276,6 +281,10 @@ struct ScheduleEdit<'e> {
     /// The timetable before the edit. Like `new_timetable`, it is `None` for a one-shot task.
     old_timetable: Option<Timetable>,
     new_timetable: Option<Timetable>,
+    same_days: Option<SameDays>,
+    has_period: bool,
+    created_ms: u64,
+    latest_sent_ms: Option<u64>,
     new_first_due_ms: u64,
     state: &'e TaskState,
     old_position: &'e SchedulePosition,
@@ -366,9 +375,10 @@ impl ScheduleEdit<'_> {
         }
 
         // Keep a run that is not tied to a time on the schedule: a manual run, or any run with a fixed delay. Keep any
-        // other run if the new schedule still has its due time.
+        // other run if the new schedule still has it, even at another hour.
         let is_tied_to_schedule = !self.has_fixed_delay && is_scheduled_or_backfill(live.fire);
-        !is_tied_to_schedule || self.keeps_due_time(live.fire.due_ms)
+        let due_ms = live.fire.due_ms;
+        !is_tied_to_schedule || self.keeps_due_time(due_ms) || self.moved_run_on_date_of(due_ms).is_some()
     }
 
     /// Whether a receiver may have accepted this run as a long job, although that is not recorded yet.
@@ -443,7 +453,7 @@ impl ScheduleEdit<'_> {
     /// schedule has no due time left. `runs_begun` is the number of runs that count towards `max_runs`.
     fn plan_for_future_due_time(&self, old_next_ms: u64, runs_begun: u64) -> Option<NextDuePlan> {
         let is_on_new_schedule = self.is_on_new_schedule(old_next_ms);
-        let new_due_ms = self.first_due_on_new_schedule();
+        let new_due_ms = self.passed_due_ms(old_next_ms).or(self.first_due_on_new_schedule());
 
         // The run stays next if the new schedule begins with it. So does a run that a client has moved, as long as the
         // new schedule includes that run.

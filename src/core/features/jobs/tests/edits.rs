@@ -36,7 +36,7 @@ impl Leader {
         Ok(op)
     }
 
-    fn edit(&mut self, cron: &str) {
+    pub(super) fn edit(&mut self, cron: &str) {
         self.ask(schedule(cron)).expect("valid");
     }
 }
@@ -155,9 +155,11 @@ fn the_due_times_that_a_touch_passes_over_are_skipped() {
 #[test]
 fn a_daily_task_is_told_of_a_date_with_two_runs_or_none() {
     for (has_run, to, note) in [
-        (true, "30 0 * * *", Some("two runs")),
+        (true, "30 12 * * *", Some("two runs")),
+        (true, "30 0 * * *", None),
         (true, "1 0 * * *", None),
-        (false, "1 0 * * *", Some("without a run")),
+        (false, "1 0 2 * *", Some("without a run")),
+        (false, "1 0 * * *", None),
         (false, "30 0 * * *", None),
     ] {
         let mut leader = Leader::new(cron("10 0 * * *", "http://x/"), false).tracking();

@@ -45,7 +45,7 @@ impl ScheduleEdit<'_> {
 
     /// Warns if a task that ran at most daily gets a second run on the date of its next due time.
     ///
-    /// For example, moving a daily task from 09:00 to 17:00 at noon runs it twice that day.
+    /// For example, moving a daily task from 02:00 to 23:00 at noon runs it twice that day.
     fn warn_of_two_runs_on_one_date(&self, plan: NextDuePlan) -> Option<String> {
         let due_ms = plan.new_due_ms;
         let other_ms = self.other_due_on_same_date(due_ms, self.queued_due_ms(plan))?;
