@@ -265,8 +265,9 @@ impl Team {
         } else if is_repairing {
             (fewest..=most).contains(&count)
         } else {
-            // A review can also come between a restore and the next tick.
-            [fewest, most].contains(&count) || self.restore == Some((self.now - 1, count))
+            // A review can also come between a restore and the next tick, and is heard before or after that tick begins.
+            let after_restore = [Some((self.now - 1, count)), Some((self.now, count))];
+            [fewest, most].contains(&count) || after_restore.contains(&self.restore)
         };
         if !is_true {
             self.fail(WRONG_COUNT, format_args!("{count} instead of {fewest} to {most}"));
