@@ -8,8 +8,8 @@ screenshots=${2:+$(realpath -m "$2")}
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 tools=$(realpath -m "${CARGO_TARGET_DIR:-$PWD/target}/dashboard")
 
-if ! command -v npm >/dev/null || ! node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)'; then
-    echo 'NOT RUN: the checks of the dashboard need Node.js 20 or newer, and npm' && exit
+if ! command -v npm >/dev/null || ! node -e 'process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)'; then
+    echo 'NOT RUN: the checks of the dashboard need Node.js 26 or newer, and npm' && exit
 fi
 mkdir -p "$tools"
 rm -rf "$tools/assets" "$tools"/*.js

@@ -6,7 +6,7 @@ start=$PWD
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 source scripts/dev-build.sh
 
-command -v cargo >/dev/null || { echo 'scripts/demo.sh needs Rust 1.95 or newer: https://rustup.rs' >&2 && exit 1; }
+command -v cargo >/dev/null || { echo 'scripts/demo.sh needs Rust 1.100 or newer: https://rustup.rs' >&2 && exit 1; }
 # With --workspace, the dependencies have the features that they have in the tests.
 cargo build --locked --workspace --bin xcron
 program=$(cd "${CARGO_TARGET_DIR:-target}" && pwd)/debug/xcron

@@ -109,7 +109,7 @@ run_steps() {
         for check in clients sdk-python sdk-typescript sdk-java; do
             step "$check" "scripts/$check.sh" "$built/xcron"
         done
-        step 'sdk-java: Spring Boot 4' scripts/sdk-java.sh "$built/xcron" 4.2.0
+        step 'sdk-java: Spring Boot 3.5' scripts/sdk-java.sh "$built/xcron" 3.5.16
         step 'sdk-typescript: stacks' scripts/sdk-typescript-stacks.sh "$built/xcron"
         step 'sdk-go: Gin and SQLite' scripts/sdk-go.sh "$built/xcron" full
         ;;

@@ -14,12 +14,10 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack, closing, suppress
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 ROOT = Path(__file__).resolve().parents[1]
 NODES_MAX = 5
-
-T = TypeVar("T")
 
 
 def free_address() -> str:
@@ -69,7 +67,7 @@ class Process(subprocess.Popen[bytes]):
         if self.poll() is not None:
             raise self._failure(f"has ended with {self.returncode}")
 
-    def wait_until(self, condition: Callable[[], T | None], secs: float) -> T:
+    def wait_until[T](self, condition: Callable[[], T | None], secs: float) -> T:
         """Returns the first true result of `condition`. Fails at once if the process ends."""
         deadline = time.monotonic() + secs
         while True:

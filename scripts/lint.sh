@@ -24,7 +24,7 @@ check() {
 check '*.sh' shellcheck
 check .ci/run shellcheck --external-sources
 check '.github/workflows/*' actionlint
-check '*.py' ruff check --no-cache
+check '*.py' ruff check --no-cache --target-version py315
 MYPYPATH=scripts check 'tests/drill/*.py' mypy --strict --cache-dir=/dev/null
 check 'scripts/*.py' mypy --strict --cache-dir=/dev/null
 check tests/clients/market_days.py mypy --strict --cache-dir=/dev/null

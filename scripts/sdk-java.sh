@@ -9,7 +9,7 @@ export XCRON_BIN MAVEN_OPTS='-XX:TieredStopAtLevel=1 -XX:+UseSerialGC'
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 export CHECKOUT=$PWD
 tools=$(realpath -m "${CARGO_TARGET_DIR:-target}/sdk-java")
-command -v mvn >/dev/null || { echo 'NOT RUN: the Java SDK needs a JDK, 17 or newer, and Maven' && exit; }
+command -v mvn >/dev/null || { echo 'NOT RUN: the Java SDK needs a JDK, 25 or newer, and Maven' && exit; }
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 

@@ -24,8 +24,8 @@ not_run() {
     [ -z "$renew" ] || exit 1
     exit 0
 }
-python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null ||
-    not_run 'the Python SDK needs python3, 3.11 or newer, with venv'
+python3 -c 'import ensurepip, sys; sys.exit(sys.version_info < (3, 15))' 2>/dev/null ||
+    not_run 'the Python SDK needs python3, 3.15 or newer, with venv'
 export RUFF_NO_CACHE=true PIP_ROOT_USER_ACTION=ignore
 pip() { timeout 240 "$tools/venv/bin/python" -m pip --disable-pip-version-check --quiet "$@"; }
 requirements=$(cat tools/requirements.txt)

@@ -13,8 +13,8 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 sdk=$PWD/src/sdk/typescript
 tools=$(realpath -m "${CARGO_TARGET_DIR:-$PWD/target}/sdk-typescript")
 
-if ! command -v npm >/dev/null || ! node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)'; then
-    echo 'NOT RUN: the TypeScript SDK needs Node.js 20 or newer, and npm' && exit
+if ! command -v npm >/dev/null || ! node -e 'process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)'; then
+    echo 'NOT RUN: the TypeScript SDK needs Node.js 26 or newer, and npm' && exit
 fi
 mkdir -p "$tools"
 cd "$tools"

@@ -63,7 +63,7 @@ class Client:
             statuses.update([item["status"] for item in answer["results"]] if status == 200 else [status])
         return statuses
 
-    def team(self, name: str, namespace: str) -> "Client":
+    def team(self, name: str, namespace: str) -> Client:
         made = self.call("POST", "/v1/tokens", {"name": name, "scope": "operate", "namespace": namespace})[1]
         return replace(self, token=made["token"])
 

@@ -34,8 +34,8 @@ jobs:
       - if: runner.os == 'Linux'
         uses: mamba-org/setup-micromamba@v3
         with: {init-shell: none}
-      - run: rustup toolchain install 1.95 --profile minimal --component llvm-tools
-      - run: PATH=$PATH:~/micromamba-bin RUSTUP_TOOLCHAIN=1.95 scripts/release.sh
+      - run: rustup toolchain install 1.100 --profile minimal --component llvm-tools
+      - run: PATH=$PATH:~/micromamba-bin RUSTUP_TOOLCHAIN=1.100 scripts/release.sh
       - uses: actions/upload-artifact@v6
         with:
           name: archive-${{ matrix.runner }}

@@ -95,7 +95,7 @@ class Trial(Cluster):
             raise SystemExit(f"{len(ids)} callbacks for {len(set(ids))} of {count} orders")
         return float(times[-1])
 
-    def s3(self) -> "subprocess.Popen[bytes]":
+    def s3(self) -> subprocess.Popen[bytes]:
         address = "127.0.0.1:" + free_address().split(":")[1]
         os.environ.update(AWS_ENDPOINT=f"http://{address}", AWS_ALLOW_HTTP="true", MINIO_UPDATE="off", MINIO_BROWSER="off")
         os.environ.update(AWS_ACCESS_KEY_ID="minioadmin", AWS_SECRET_ACCESS_KEY="minioadmin")
@@ -104,7 +104,7 @@ class Trial(Cluster):
         until(lambda: not call(address, "/minio/health/cluster"))
         return server
 
-    def follow(self) -> "subprocess.Popen[bytes]":
+    def follow(self) -> subprocess.Popen[bytes]:
         follower = self.spawn(f"{self.program} backup follow {BACKUP} --api {self.apis[0]}")
         until(lambda: "saved a base" in (self.folder / "log").read_text())
         return follower

@@ -11,6 +11,7 @@ use object_store::path::Path;
 use object_store::{ClientConfigKey, RetryConfig};
 
 use crate::error::{BackupError, FailureKind};
+use xcron_runtime::trust::crypto_provider;
 
 /// How long a failed S3 request is retried. Must be shorter than the time for which a node keeps a Raft group's
 /// snapshot open for the backup, or the snapshot could be gone when the backup continues.
@@ -170,7 +171,7 @@ impl Variables {
 /// Selects the crypto provider for the TLS client that `object_store` creates.
 pub(crate) fn install_tls_provider() {
     // The only possible error is that a provider is already installed.
-    drop(rustls::crypto::ring::default_provider().install_default());
+    drop(crypto_provider().install_default());
 }
 
 fn build<'a>(bucket: &str, variables: impl Iterator<Item = &'a Variable>) -> object_store::Result<AmazonS3> {

@@ -104,7 +104,7 @@ fn text(args: &NextArgs, clock: &dyn Clock) -> Result<String, String> {
     let id = args.id.as_deref().map(TaskId::parse).transpose();
     let id = id.map_err(|error| format!("--id {error}"))?;
     let namespace = args.namespace.clone().unwrap_or_default();
-    let seed = id.map(|id| Seed::of(id.within(&namespace).key())).unwrap_or_default();
+    let seed = id.map_or_default(|id| Seed::of(id.within(&namespace).key()));
     let series = Series::parse(&args.expression, &args.timezone, args.dialect, seed, 0);
     let Series::Cron(cron) = series.map_err(|error| error.to_string())? else {
         let preview = "xcron task create --dry-run";

@@ -185,7 +185,7 @@ fn time(clock: &dyn Clock) -> Finding {
     let told = Command::new("timedatectl")
         .args(["show", "--property=NTPSynchronized", "--value"])
         .output();
-    match told.map(|told| told.stdout).unwrap_or_default().trim_ascii() {
+    match told.map_or_default(|told| told.stdout).trim_ascii() {
         b"yes" => Good(format!("{now}, synchronized")),
         b"no" => Warning(format!("{now}, not synchronized: start chrony or systemd-timesyncd")),
         _ => Warning(format!(

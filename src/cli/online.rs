@@ -279,8 +279,7 @@ impl Api {
             .auxiliary_client
             .cluster()
             .await
-            .map(|cluster| cluster.nodes)
-            .unwrap_or_default();
+            .map_or_default(|cluster| cluster.nodes);
         let urls = nodes.iter().map(|node| format!("{scheme}://{}", node.api));
         let (own, others): (Vec<_>, Vec<_>) = urls.partition(|url| url == self.url());
         // Through a proxy or a tunnel, the nodes' addresses may be those of other machines, which must not get the token.

@@ -4,16 +4,16 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context;
-use rustls::{ClientConfig, crypto};
+use rustls::ClientConfig;
 
 use crate::exit::usage;
-use xcron_runtime::trust::{Trust, certificates_in};
+use xcron_runtime::trust::{Trust, certificates_in, crypto_provider};
 
 /// Selects the crypto provider for libraries that create their own TLS clients.
 #[cfg(feature = "otel")]
 pub(super) fn install_provider() {
     // The only possible error is that a provider is already installed.
-    drop(crypto::ring::default_provider().install_default());
+    drop(crypto_provider().install_default());
 }
 
 /// Builds a TLS configuration that trusts the system's certificates and those in `ca_file`. That file may also
@@ -27,7 +27,7 @@ pub(super) fn config(ca_file: Option<&Path>) -> anyhow::Result<ClientConfig> {
         }
     };
 
-    let provider = Arc::new(crypto::ring::default_provider());
+    let provider = Arc::new(crypto_provider());
     let verifier = Trust::new(extra_certificates, provider.clone())
         .context("no trusted certificates found: install ca-certificates, or pass --ca-file")?;
 

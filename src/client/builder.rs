@@ -13,7 +13,7 @@ use rustls_platform_verifier::Verifier;
 
 use crate::client::Client;
 use crate::error::{BoxError, Error, Result};
-use crate::sender::{KeyGenerator, RESPONSE_BYTES_MAX, Sender, header_value, random_hex_id};
+use crate::sender::{KeyGenerator, RESPONSE_BYTES_MAX, Sender, crypto_provider, header_value, random_hex_id};
 use crate::transport::{Http, Transport};
 use xcron_types::id::Namespace;
 use xcron_types::text_file;
@@ -199,7 +199,7 @@ impl Builder {
 
     /// Builds TLS settings that trust the system's root certificates, and those in `ca_file`.
     fn default_tls(&self) -> Result<ClientConfig, BoxError> {
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(crypto_provider());
         let config = ClientConfig::builder_with_provider(provider.clone()).with_safe_default_protocol_versions()?;
 
         // If no endpoint uses HTTPS, do not load the system's certificates, so that plain HTTP works on a machine that

@@ -421,9 +421,17 @@ pub(crate) fn random_hex_id() -> String {
     format!("{:032x}", u128::from_be_bytes(random()))
 }
 
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but aws-lc needs more tools to build"
+)]
+pub(crate) fn crypto_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 fn random<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
-    let source = rustls::crypto::ring::default_provider().secure_random;
+    let source = crypto_provider().secure_random;
     source.fill(&mut bytes).expect("the system has random numbers");
     bytes
 }

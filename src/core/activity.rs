@@ -88,7 +88,7 @@ impl Attempts {
             None => drop(self.reasons.insert(reason.to_owned(), 1)),
         }
         if let Some(ms) = lateness_ms {
-            let dropped_bits = (u64::BITS - ms.leading_zeros()).saturating_sub(LATENESS_BITS);
+            let dropped_bits = ms.bit_width().saturating_sub(LATENESS_BITS);
             *self.lateness.entry(ms | ((1 << dropped_bits) - 1)).or_default() += 1;
             self.lateness_max_ms = self.lateness_max_ms.max(ms);
         }
@@ -194,7 +194,7 @@ mod tests {
             sync_us: 11,
         };
         let bytes = b"\x01\x09\x01\x03dns\x01\x01\x23\x01\x20\x01\x01f\x02\x03\x04\x02\x01\x05\x06\x01\x06\x01\x06\x01\x07\x08\x09\x0a\x0b";
-        assert_eq!(postcard::to_stdvec(&activity).expect("it encodes"), bytes);
+        assert_eq!(postcard::to_vec(&activity).expect("it encodes"), bytes);
     }
 
     proptest! {

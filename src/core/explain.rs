@@ -122,7 +122,7 @@ pub fn explain_due(view: &TaskView, history: &[Outcome], due_ms: u64, language: 
     vec![
         sentence
             .with(rfc3339_ms(due_ms))
-            .with(from_ms.map(rfc3339_ms).unwrap_or_default())
+            .with(from_ms.map_or_default(rfc3339_ms))
             .into(),
     ]
 }

@@ -169,11 +169,7 @@ pub fn flow_key(namespace: &Namespace, name: &str) -> String {
 
 /// The key of the flow to which a task with these fields belongs.
 pub fn flow_key_of(task: &TaskId, flow: Option<&str>, url: &str) -> String {
-    let target = || {
-        Url::parse(url)
-            .map(|url| url.origin().ascii_serialization())
-            .unwrap_or_default()
-    };
+    let target = || Url::parse(url).map_or_default(|url| url.origin().ascii_serialization());
     let namespace = Namespace::parse(task.namespace()).unwrap_or_default();
     flow_key(&namespace, &flow.map_or_else(target, str::to_owned))
 }

@@ -340,7 +340,7 @@ mod tests {
             (Reason::HeartbeatLost, &[15], "heartbeat_lost"),
             (Reason::Cancelled, &[16], "cancelled"),
         ] {
-            assert_eq!(postcard::to_stdvec(&reason).as_deref(), Ok(bytes));
+            assert_eq!(postcard::to_vec(&reason).as_deref(), Ok(bytes));
             assert_eq!(reason.name(), name);
         }
     }
@@ -357,14 +357,14 @@ mod tests {
     fn causes_are_stored_in_bytes_that_the_first_release_reads() {
         for (low, (cause, name, _)) in (0xe8..).zip(Cause::ALL) {
             let reason = Reason::None(NoAnswer::Caused(cause));
-            let bytes = postcard::to_stdvec(&reason).expect("it encodes");
+            let bytes = postcard::to_vec(&reason).expect("it encodes");
             // The variant `Http`, and a number from 1,000.
             assert_eq!(bytes, [0, low, 7], "{name}");
             assert_eq!(postcard::from_bytes(&bytes), Ok(reason));
             assert_eq!(cause.name(), name);
         }
         for status in [200, 999, 2_000] {
-            let bytes = postcard::to_stdvec(&Reason::Http(status)).expect("it encodes");
+            let bytes = postcard::to_vec(&Reason::Http(status)).expect("it encodes");
             assert_eq!(postcard::from_bytes(&bytes), Ok(Reason::Http(status)));
         }
     }

@@ -195,7 +195,7 @@ fn task_to_link_to<'f>(visit: &Visit, finding: &'f HealthFinding, remedy: &Remed
 fn quote_error(visit: &Visit, finding: &HealthFinding, recent_runs: &[Run]) -> String {
     let last_error = finding.reason.as_deref();
     if finding.kind == FindingKind::Channel {
-        return last_error.map(excerpt).unwrap_or_default();
+        return last_error.map_or_default(excerpt);
     }
 
     // `recent_runs` covers only the namespace that the visitor is viewing.
@@ -212,7 +212,7 @@ fn quote_response(runs: &[Run], task: &str, reason: Option<&str>) -> String {
         .iter()
         .find(|run| run.task == task && run.reason.as_deref() == reason);
     let response = run.and_then(|run| run.excerpt.as_ref());
-    response.map(excerpt).unwrap_or_default()
+    response.map_or_default(excerpt)
 }
 
 /// Chooses how prominently the overview shows a finding.

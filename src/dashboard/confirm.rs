@@ -200,7 +200,7 @@ async fn body_to_edit(visit: &Visit, task: &TaskInfo) -> String {
         return body;
     }
     let stored = task.definition.callback.body.as_ref();
-    stored.map(ToString::to_string).unwrap_or_default()
+    stored.map_or_default(ToString::to_string)
 }
 
 /// Whether `action` adds a run to those that the task's schedule calls for.

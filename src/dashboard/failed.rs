@@ -109,9 +109,7 @@ impl Failures {
     /// An excerpt of the receiver's response in the latest run that matches `is_wanted`. Empty if there is none.
     pub(crate) fn response_excerpt(&self, is_wanted: impl Fn(&Run) -> bool) -> String {
         let run = self.recent_runs.iter().find(|run| is_wanted(run));
-        run.and_then(|run| run.excerpt.as_ref())
-            .map(excerpt)
-            .unwrap_or_default()
+        run.and_then(|run| run.excerpt.as_ref()).map_or_default(excerpt)
     }
 
     pub(crate) fn run_count(&self) -> u64 {

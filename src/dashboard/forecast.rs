@@ -168,7 +168,6 @@ impl ForecastPage<'_> {
     /// The value of the input for a minute, in the visitor's time zone.
     fn selected_minute(&self) -> String {
         let at = self.v.instant("at").ok().flatten();
-        at.map(|at| self.v.times.zoned(at).strftime("%Y-%m-%dT%H:%M").to_string())
-            .unwrap_or_default()
+        at.map_or_default(|at| self.v.times.zoned(at).strftime("%Y-%m-%dT%H:%M").to_string())
     }
 }

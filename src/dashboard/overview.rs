@@ -198,7 +198,7 @@ pub(crate) async fn page(v: Arc<Visit>) -> PageResult {
     ))
     .await;
 
-    let running_tasks = running.as_ref().map(|list| list.entries.as_slice()).unwrap_or_default();
+    let running_tasks = running.as_ref().map_or_default(|list| list.entries.as_slice());
     let upcoming = schedules
         .zip(timers)
         .map(|(schedules, timers)| upcoming(schedules, timers, running_tasks));

@@ -66,7 +66,7 @@ impl RecentRuns {
         let mut durations: Vec<_> = self.runs().into_iter().filter_map(RunDuration::of_fire).collect();
         durations.sort_unstable_by_key(|duration| duration.ms);
         let median = durations.get(durations.len() / 2);
-        median.map(ToString::to_string).unwrap_or_default()
+        median.map_or_default(ToString::to_string)
     }
 
     pub(crate) fn chart(&self, visit: &Visit, task: &TaskInfo) -> Chart {

@@ -248,7 +248,7 @@ impl<'a> TaskDetails<'a> {
 }
 
 fn quote(log: &[Attempt]) -> String {
-    excerpt(log.last().map(Attempt::summary).unwrap_or_default())
+    excerpt(log.last().map_or_default(Attempt::summary))
 }
 
 /// The path of the navigation section that lists this task.

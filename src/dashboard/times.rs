@@ -2,7 +2,7 @@
 
 use askama::filters::Safe;
 use axum::http::HeaderMap;
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use jiff::civil::{Date, Weekday};
 use jiff::tz::{TimeZone, TimeZoneDatabase};
 
@@ -75,7 +75,7 @@ fn zone_prefix(cron: &str) -> Option<&str> {
     Some(zone)
 }
 
-pub(crate) fn timestamp(zoned: &Zoned) -> Timestamp {
+pub(crate) fn timestamp(zoned: &ZonedDateTime) -> Timestamp {
     Timestamp::from_millis(zoned.timestamp().as_millisecond().try_into().unwrap_or(0))
 }
 
@@ -146,10 +146,12 @@ impl Times {
         Timestamp::from_millis(self.now_ms.saturating_sub(ms) / 60_000 * 60_000)
     }
 
-    pub(crate) fn zoned(&self, at: impl Arg<Timestamp>) -> Zoned {
+    pub(crate) fn zoned(&self, at: impl Arg<Timestamp>) -> ZonedDateTime {
         let instant = i64::try_from(at.value().as_millis()).ok();
         let instant = instant.and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
-        instant.unwrap_or(jiff::Timestamp::MAX).to_zoned(self.zone.clone())
+        instant
+            .unwrap_or(jiff::Timestamp::MAX)
+            .to_zoned_datetime(self.zone.clone())
     }
 
     pub(crate) fn today(&self) -> Date {
@@ -157,7 +159,7 @@ impl Times {
     }
 
     pub(crate) fn start_of(&self, date: Date) -> Timestamp {
-        match date.to_zoned(self.zone.clone()) {
+        match date.to_zoned_datetime(self.zone.clone()) {
             Ok(start) => timestamp(&start),
             Err(_) => Timestamp::from_millis(xcron_types::limits::INSTANT_MS_MAX),
         }
@@ -168,7 +170,11 @@ impl Times {
             Written::Absolute(ms) => Timestamp::from_millis(ms),
             Written::Local(ms) => {
                 let clocks = self.in_zone(TimeZone::UTC).zoned(Timestamp::from_millis(ms)).datetime();
-                timestamp(&clocks.to_zoned(self.zone.clone()).map_err(|_| "is out of range")?)
+                timestamp(
+                    &clocks
+                        .to_zoned_datetime(self.zone.clone())
+                        .map_err(|_| "is out of range")?,
+                )
             }
         })
     }

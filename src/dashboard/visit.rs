@@ -79,7 +79,7 @@ struct Frame<'a> {
 /// Returns the named segments of the request's route, such as `{id}`. The map is empty if they cannot be extracted.
 async fn extract_path_parameters(request: &mut Request) -> BTreeMap<String, String> {
     let extracted = request.extract_parts::<Path<BTreeMap<String, String>>>().await;
-    extracted.map(|Path(parameters)| parameters).unwrap_or_default()
+    extracted.map_or_default(|Path(parameters)| parameters)
 }
 
 /// The dashboard's scheme, host and port, as the browser sees them.
@@ -111,11 +111,7 @@ impl Visit {
             // These two come from a route such as `/tasks/{id}/runs/{run}`. Each is empty if the route lacks it.
             id: path_parameters.remove("id").unwrap_or_default(),
             run: path_parameters.remove("run").unwrap_or_default(),
-            here: request
-                .uri()
-                .path_and_query()
-                .map(ToString::to_string)
-                .unwrap_or_default(),
+            here: request.uri().path_and_query().map_or_default(ToString::to_string),
             origin,
             // The proxy of the command `xcron dev` adds this header.
             is_behind_dev_proxy: request.headers().contains_key("xcron-dev"),

@@ -482,7 +482,7 @@ impl Deliver for HttpDeliver {
 
     fn credentials_for(&self, task: &TaskId, url: &str) -> Vec<(String, String)> {
         let credential = (url.parse().ok()).and_then(|url| self.0.credentials.find(&url, task.namespace()));
-        credential.map(|credential| credential.secrets()).unwrap_or_default()
+        credential.map_or_default(|credential| credential.secrets())
     }
 
     fn is_ready(&self, url: &Arc<str>) -> Ready {

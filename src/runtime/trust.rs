@@ -129,6 +129,15 @@ impl ServerCertVerifier for Trust {
     }
 }
 
+/// The cryptography of every TLS connection.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but aws-lc needs more tools to build"
+)]
+pub fn crypto_provider() -> CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -2,7 +2,7 @@
 
 use jiff::fmt::strtime;
 use jiff::tz::{AmbiguousOffset, Offset, TimeZoneDatabase};
-use jiff::{Span, Timestamp, Zoned};
+use jiff::{Span, Timestamp, ZonedDateTime};
 
 use crate::Cron;
 use crate::calendar::{CalendarVersion, Day, MOVE_DAYS_MAX};
@@ -21,7 +21,7 @@ pub fn local_time(ms: u64, timezone: Option<&str>) -> String {
     let zone = timezone.and_then(|name| TimeZoneDatabase::bundled().get(name).ok());
     match zone {
         Some(zone) if zone.iana_name().is_some_and(|name| name != "UTC") => {
-            let local = instant.to_zoned(zone);
+            let local = instant.to_zoned_datetime(zone);
             local.strftime("%Y-%m-%d %H:%M:%S %:z (%Q)").to_string()
         }
         _ => instant.strftime("%Y-%m-%d %H:%M:%S UTC").to_string(),
@@ -132,7 +132,11 @@ impl LocalClock {
     }
 
     /// Moves `at` by `shift`. Without a calendar, every day is a business day.
-    fn shifted(at: &Zoned, shift: Shift, calendar: Option<CalendarVersion<'_>>) -> Result<Zoned, jiff::Error> {
+    fn shifted(
+        at: &ZonedDateTime,
+        shift: Shift,
+        calendar: Option<CalendarVersion<'_>>,
+    ) -> Result<ZonedDateTime, jiff::Error> {
         let span = match (shift, calendar) {
             (Shift::Seconds(count), _) => Span::new().try_seconds(count)?,
             (Shift::Months(count), _) => Span::new().try_months(count)?,
@@ -151,9 +155,9 @@ impl LocalClock {
         at.checked_add(span)
     }
 
-    pub(super) fn zoned(&self, at_ms: u64) -> Zoned {
+    pub(super) fn zoned(&self, at_ms: u64) -> ZonedDateTime {
         let instant = Timestamp::from_millisecond(at_ms.cast_signed()).unwrap_or(Timestamp::MAX);
-        instant.to_zoned(self.0.0.clone())
+        instant.to_zoned_datetime(self.0.0.clone())
     }
 }
 

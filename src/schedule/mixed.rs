@@ -117,7 +117,7 @@ impl Excluded {
     /// Its end, if it is a span that contains this instant.
     pub(super) fn end_of_span(&self, at_ms: u64) -> Option<u64> {
         match self {
-            Self::Span { from_ms, end_ms } => Some(*end_ms).filter(|_| (*from_ms..*end_ms).contains(&at_ms)),
+            Self::Span { from_ms, end_ms } => (*from_ms..*end_ms).contains(&at_ms).then_some(*end_ms),
             Self::Cron(_) => None,
         }
     }

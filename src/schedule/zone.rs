@@ -84,7 +84,7 @@ impl Zone {
     /// Local date, time, offset and weekday, as `2026-03-08 03:00:00 -04:00 Sun`.
     pub(super) fn text(&self, at: i64) -> String {
         timestamp(at)
-            .to_zoned(self.0.clone())
+            .to_zoned_datetime(self.0.clone())
             .strftime("%Y-%m-%d %H:%M:%S %:z %a")
             .to_string()
     }

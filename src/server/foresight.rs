@@ -198,7 +198,7 @@ impl Foresight {
         let mut cursors = BTreeMap::<GroupId, ScanCursor>::new();
         let mut checked = CheckedTargets::default();
 
-        for round in 0_u64.. {
+        for round in 0..u64::MAX {
             tokio::time::sleep(ROUND_INTERVAL).await;
             checked.forget_outdated(round);
 

@@ -87,7 +87,7 @@ pub(crate) async fn run(api: &ApiState, node: NodeId, mut directory: KnownDirect
     loop {
         // The wait fails only if the sender is gone, so that the directory can no longer change.
         if directory.wait_for(has_subscriptions).await.is_err() {
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         }
 
         let last_subscription_removed = async {

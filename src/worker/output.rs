@@ -18,7 +18,7 @@ pub(crate) fn message(text: &str) -> String {
 
 /// Builds a report's message from `text` and the log's location, truncating `text` so that both fit.
 pub(crate) fn message_with_log(text: &str, log: Option<&str>) -> String {
-    let log = log.map(|log| format!("; log: {log}")).unwrap_or_default();
+    let log = log.map_or_default(|log| format!("; log: {log}"));
     let room = JOB_MESSAGE_BYTES_MAX.saturating_sub(log.len());
     message(&format!("{}{log}", &text[..text.floor_char_boundary(room)]))
 }

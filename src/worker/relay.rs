@@ -91,9 +91,7 @@ impl Relay {
 }
 
 fn send(worker: &io::Stdout, live: Option<OutputUpdate>, log_lines: Option<&Mutex<CopyQueue>>) {
-    let copied = log_lines
-        .map(|log_lines| log_lines.lock().take_lines())
-        .unwrap_or_default();
+    let copied = log_lines.map_or_default(|log_lines| log_lines.lock().take_lines());
     if live.is_some() || !copied.is_empty() {
         write_line(worker, &NewOutput { live, copied });
     }

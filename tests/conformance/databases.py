@@ -53,7 +53,7 @@ class Database:
         rows = self(f"SELECT token, arms FROM xcron_timers WHERE id = '{name}'")
         return "timer-{}-{}".format(*rows[0]) if rows else None
 
-    def at_port(self, port: int) -> "Database":
+    def at_port(self, port: int) -> Database:
         return Database(self.url.replace(f":{self.port}/", f":{port}/"))
 
     def has_stamp(self, stamp: str) -> bool:
@@ -78,7 +78,7 @@ class Database:
         for statement in [*self.schema, "CREATE TABLE effects (name VARCHAR(255), what VARCHAR(16))"]:
             self(statement)
 
-    def create_sibling(self, name: str) -> "Database":
+    def create_sibling(self, name: str) -> Database:
         """Creates another database with empty tables, on the same server."""
         sibling = Database(f"{self.url.rpartition('/')[0]}/{name}")
         if self.url.startswith("sqlite"):
@@ -90,7 +90,7 @@ class Database:
         sibling.create_tables()
         return sibling
 
-    def copy_rows_to(self, other: "Database") -> None:
+    def copy_rows_to(self, other: Database) -> None:
         for table in "xcron_timers", "xcron_runs", "effects":
             for row in self(f"SELECT * FROM {table}"):
                 other(f"INSERT INTO {table} VALUES {row}")

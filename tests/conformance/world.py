@@ -142,7 +142,7 @@ class World(ExitStack):
             self.callback(app.kill)
         return self
 
-    def open_one_process(self, folder: Path, **variables: str | bool) -> "World":
+    def open_one_process(self, folder: Path, **variables: str | bool) -> World:
         """Opens a world with one node, in which every callback reaches the same process."""
         return self.open(folder, instances=1, nodes=1, GUNICORN_CMD_ARGS="--workers=1", **variables)
 

@@ -9,7 +9,6 @@ import time
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
-from typing import TypeVar
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "scripts"))
 from launcher import Process
@@ -17,8 +16,6 @@ from launcher import Process
 # Generous, because the drill shares its processors with other tests.
 PATIENCE_SECS = 180
 PORT = 8000
-
-T = TypeVar("T")
 
 
 class DrillError(Exception):
@@ -30,7 +27,7 @@ def require(condition: object, message: str) -> None:
         raise DrillError(message)
 
 
-def eventually(attempt: Callable[[], T]) -> T:
+def eventually[T](attempt: Callable[[], T]) -> T:
     """Repeats `attempt` while it raises a DrillError, and raises the last one at the deadline."""
     deadline = time.monotonic() + PATIENCE_SECS
     while True:

@@ -102,7 +102,7 @@ fn work(directory: &Path) {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .build()
         .expect("no driver");
-    for number in 1.. {
+    for number in 1..u64::MAX {
         durable(|done| log.append(LOG_GROUP, number, vec![entry(number)], done));
         println!("ACK log {number}");
         kv.commit(rows(number)).expect("there is room");

@@ -36,7 +36,7 @@ pub fn check(run: &Run<'_>) -> Vec<Violation> {
         });
         let stored = facts.stored.and_then(|(_, state)| {
             let ended_us = run.history.ended_us;
-            let kept = Some(state).filter(|_| !facts.is_updated()).and_then(outcomes);
+            let kept = if facts.is_updated() { None } else { outcomes(state) };
             let what = kept.or_else(|| bounds(run, facts, state.counts.delivered, ended_us, ended_us));
             Some(format!("at the end {} are stored: {}", state.counts.delivered, what?))
         });

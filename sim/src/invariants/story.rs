@@ -71,7 +71,7 @@ pub fn story(history: &History, nodes: &[NodeState], task: &str) -> String {
     for (at_us, line) in lines {
         writeln!(text, "{:>14}  {line}", ms(at_us)).expect("a text takes it");
     }
-    let key = TaskId::parse(task).map(|id| id.key().0).unwrap_or_default();
+    let key = TaskId::parse(task).map_or_default(|id| id.key().0);
     for node in nodes {
         for (_, state) in node.groups.iter().filter_map(|group| group.tasks.get(&key)) {
             writeln!(text, "stored on node {}: {state:?}", node.node).expect("a text takes it");

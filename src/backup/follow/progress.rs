@@ -96,7 +96,7 @@ impl Progress {
     pub(super) fn next_request(&self) -> BackupLogRequest {
         let mut request = BackupLogRequest::default();
         request.cluster.clone_from(&self.cluster);
-        request.positions = self.last_batch.as_ref().map(LogRead::positions).unwrap_or_default();
+        request.positions = self.last_batch.as_ref().map_or_default(LogRead::positions);
         request.saved_at = self.saved_ms.map(Timestamp::from_millis);
         request.restorable = self.active_series.is_some();
         request

@@ -180,11 +180,7 @@ impl Entry {
 
     /// The row's position, first date and name, for an error message.
     pub(super) fn summary(&self) -> String {
-        let date = self
-            .spans
-            .first()
-            .map(|(first, _)| first.to_string())
-            .unwrap_or_default();
+        let date = self.spans.first().map_or_default(|(first, _)| first.to_string());
         format!(
             "{}: {date} {:.70}",
             self.file_position,

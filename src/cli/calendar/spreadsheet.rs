@@ -66,7 +66,7 @@ fn is_date(cell: &str, flags: &ImportFlags) -> bool {
 /// The delimiter that occurs in the most lines. A comma wins a tie.
 fn guess_delimiter(text: &str) -> u8 {
     let lines_with = |delimiter: &u8| text.lines().filter(|line| line.as_bytes().contains(delimiter)).count();
-    [b'\t', b';', b','].into_iter().max_by_key(lines_with).unwrap_or(b',')
+    b"\t;,".iter().copied().max_by_key(lines_with).unwrap_or(b',')
 }
 
 fn line_number(text: &str, record: &StringRecord) -> u64 {

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
-use jiff::{ToSpan, Zoned};
+use jiff::{ToSpan, ZonedDateTime};
 use tokio::time::sleep;
 
 use self::jobs::CLEARING;
@@ -38,7 +38,7 @@ pub struct Demo {
     services: Services,
     clock: Arc<dyn Clock>,
     /// When the demo was started, in the shop's time zone.
-    started: Zoned,
+    started: ZonedDateTime,
 }
 
 impl Demo {
@@ -49,7 +49,7 @@ impl Demo {
         Ok(Self {
             services: Services::start(now_ms)?,
             clock,
-            started: now.to_zoned(TimeZone::get(ZONE)?),
+            started: now.to_zoned_datetime(TimeZone::get(ZONE)?),
         })
     }
 
@@ -125,7 +125,7 @@ impl Demo {
 }
 
 /// The day on which the prices change: today if `SALE_HOUR` is still more than an hour away, and otherwise tomorrow.
-fn next_sale_day(now: &Zoned) -> Result<Date, jiff::Error> {
+fn next_sale_day(now: &ZonedDateTime) -> Result<Date, jiff::Error> {
     if now.hour() < SALE_HOUR - 1 {
         Ok(now.date())
     } else {
@@ -136,7 +136,7 @@ fn next_sale_day(now: &Zoned) -> Result<Date, jiff::Error> {
 /// Simulates a shop that takes orders forever. Each order gets a timeout task, which is deleted when the order is paid.
 /// Errors are ignored, because the demo must go on when a node is killed.
 async fn take_orders(client: Client, shop: String, first_order: u64) {
-    for number in first_order.. {
+    for number in first_order..u64::MAX {
         if let Ok(task) = new_task(&order_timeout(&shop, number, PAYMENT_DEADLINE_SECS)) {
             drop(client.tasks().create(&task).await);
         }

@@ -238,7 +238,7 @@ impl Foreign {
         let Some(to) = setting.to else {
             return Ok(Updates::new());
         };
-        let worker_jobs = self.worker.as_deref().map(worker::stored_jobs).unwrap_or_default();
+        let worker_jobs = self.worker.as_deref().map_or_default(worker::stored_jobs);
         let existing = match imported_tasks(api, to, &worker_jobs).await {
             Ok(existing) => existing,
             // `--curl` also works without access to the cluster.

@@ -23,7 +23,7 @@ pub(super) struct Nodes {
 impl Nodes {
     pub(super) async fn fetch(api: &Api) -> anyhow::Result<Self> {
         let client = api.auxiliary_client();
-        let mut members = client.cluster().await.map(|status| status.nodes).unwrap_or_default();
+        let mut members = client.cluster().await.map_or_default(|status| status.nodes);
         members.retain(|node| !node.left && node.successor.is_none());
 
         let settings = if members.len() > 1 {

@@ -129,7 +129,7 @@ impl ImportedTask {
         let body: Value = serde_json::from_str(callback.body.as_ref()?.as_str()).ok()?;
         let command = match body["command"].as_str() {
             Some(command) => command.to_owned(),
-            None if body["job"] == id => worker_jobs.get(&id).map(|job| job.shell.clone()).unwrap_or_default(),
+            None if body["job"] == id => worker_jobs.get(&id).map_or_default(|job| job.shell.clone()),
             None => return None,
         };
 

@@ -118,7 +118,8 @@ impl Undelete {
         while let Some(result) = results.next().await {
             match result {
                 Err(error) if error.downcast_ref() == Some(&Incomplete::Truncated) => {
-                    report.finish()?;
+                    // The truncation decides the exit code.
+                    let _ = report.finish()?;
                     return Err(error);
                 }
                 result => report.add(result?)?,

@@ -152,7 +152,7 @@ impl<T> Column<T> {
 
 /// The cell of an optional value: empty for `None`.
 pub(crate) fn optional(value: Option<impl ToString>) -> String {
-    value.map(|value| value.to_string()).unwrap_or_default()
+    value.map_or_default(|value| value.to_string())
 }
 
 impl<T> Table<T> {

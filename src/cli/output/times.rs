@@ -28,7 +28,7 @@ impl Times {
         let (Some(zone), Ok(instant)) = (&self.zone, timestamp.parse::<Timestamp>()) else {
             return timestamp;
         };
-        let local = instant.to_zoned(zone.clone());
+        let local = instant.to_zoned_datetime(zone.clone());
         let millis = if self.has_millis { "%.3f" } else { "" };
         // Print a numeric offset, because abbreviations are ambiguous: CST is both Chicago and Shanghai.
         let offset = if local.offset().is_zero() { "UTC" } else { "%:z" };

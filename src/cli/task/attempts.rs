@@ -14,7 +14,7 @@ pub(super) fn reason(reason: &str, cause: Option<&str>) -> String {
 
 /// The start of the last attempt's response, report or error, on one line. The table escapes control characters later.
 pub(super) fn excerpt(log: &[Attempt]) -> String {
-    let summary = log.last().map(Attempt::summary).unwrap_or_default();
+    let summary = log.last().map_or_default(Attempt::summary);
     let words = summary.lines().map(without_log_path).flat_map(str::split_whitespace);
     let line = words.collect::<Vec<_>>().join(" ");
 

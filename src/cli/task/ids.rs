@@ -80,7 +80,7 @@ pub(super) async fn for_each(
             && !is_only_printed(&error)
         {
             exit_codes.push(Exit::of_error(&error));
-            report(&error.context(id.clone()));
+            let _ = report(&error.context(id.clone()));
         }
     }
 

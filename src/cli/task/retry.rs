@@ -80,7 +80,7 @@ impl SelectedRun {
 
     /// The run's due time, or the default timestamp if it is unknown.
     fn due_at(&self) -> Timestamp {
-        self.details.as_ref().map(|run| run.due_at).unwrap_or_default()
+        self.details.as_ref().map_or_default(|run| run.due_at)
     }
 
     /// The trigger under which the history will list the retried run.

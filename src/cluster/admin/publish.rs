@@ -254,9 +254,7 @@ impl Cluster {
     }
 
     pub(super) fn egress_findings(&self) -> Vec<HealthFinding> {
-        self.unreachable_targets()
-            .map(SuspectTargets::findings)
-            .unwrap_or_default()
+        self.unreachable_targets().map_or_default(SuspectTargets::findings)
     }
 
     /// Returns the health report's entry for the peers that respond to pings too late, or `None` if there are none.

@@ -42,7 +42,7 @@ pub(super) fn rows(rows: &old::Rows) -> NewRows {
 fn task_state(old: &old::State, callback_target: Target, encoded_task: Option<&[u8]>) -> TaskState {
     let unfinished_runs = live_runs(old);
     let outcomes = outcomes(old);
-    let fields_copied_from_definition = encoded_task.map(stored::extract_of).unwrap_or_default();
+    let fields_copied_from_definition = encoded_task.map_or_default(stored::extract_of);
     // Format 1 does not count the runs that have begun, so derive their number.
     let begun_runs = old.counts.delivered + old.counts.failed + unfinished_runs.len() as u64;
 
@@ -286,7 +286,7 @@ pub(super) fn members(members: &old::Membership) -> Configuration {
 
 pub(super) fn position(position: &old::Position) -> AppliedPosition {
     AppliedPosition {
-        applied: position.applied.map(log_id).unwrap_or_default(),
+        applied: position.applied.map_or_default(log_id),
         members_index: position.members_id.map_or(0, |id| log_id(id).index),
         members: members(&position.members),
     }

@@ -41,8 +41,8 @@ pub(super) struct Tombstone {
 impl Tombstone {
     pub(super) fn from_old_format(old: &old::Tombstone) -> Self {
         Self {
-            vote: old.vote.map(convert::vote).unwrap_or_default(),
-            last_entry: old.last.map(convert::log_id).unwrap_or_default(),
+            vote: old.vote.map_or_default(convert::vote),
+            last_entry: old.last.map_or_default(convert::log_id),
         }
     }
 }

@@ -50,7 +50,7 @@ pub(super) const PHASE_FOUNDS: u8 = 2;
 
 impl Hello {
     pub(super) fn encode(&self) -> Vec<u8> {
-        postcard::to_stdvec(self).expect("numbers can be encoded")
+        postcard::to_vec(self).expect("numbers can be encoded")
     }
 
     /// Decodes a hello of this version or a later one. `None` for other bytes.

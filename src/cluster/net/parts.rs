@@ -218,7 +218,7 @@ mod tests {
         assert_eq!(pass(&mut outgoing, &mut incoming), []);
         assert!(outgoing.remove(1).is_some());
         assert_eq!(pass(&mut outgoing, &mut incoming), []);
-        assert!(pass(&mut outgoing, &mut incoming) == [message(2, 2 * PART_BYTES)]);
+        assert_eq!(pass(&mut outgoing, &mut incoming), [message(2, 2 * PART_BYTES)]);
         assert!(outgoing.is_empty() && incoming.body.is_empty());
     }
 

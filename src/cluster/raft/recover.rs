@@ -163,7 +163,7 @@ pub async fn make_sole_voter(wal: &Wal, held: &[FoundGroup], node: NodeId) -> Re
 /// Adds an edit to the log of the directory, after [`make_sole_voter`]. As an entry, it reaches every replica at the same position.
 pub async fn edit_directory(wal: &Wal, held: &[FoundGroup], node: NodeId, edit: Edit) -> Result<(), StartError> {
     let found = held.iter().find(|held| held.group == GroupId::DIRECTORY);
-    let position = found.map(|found| found.position.clone()).unwrap_or_default();
+    let position = found.map_or_default(|found| found.position.clone());
     let mut log = Log::open(wal, GroupId::DIRECTORY, &position)?;
     // The first time gives a missing directory its voter; the second commits the edit.
     log.found(node).await?;

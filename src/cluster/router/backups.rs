@@ -38,7 +38,7 @@ pub struct BackupCursor {
 
 impl BackupCursor {
     pub fn text(&self) -> String {
-        URL_SAFE_NO_PAD.encode(postcard::to_stdvec(self).expect("plain structs encode into memory"))
+        URL_SAFE_NO_PAD.encode(postcard::to_vec(self).expect("plain structs encode into memory"))
     }
 
     pub fn parse(text: &str) -> Option<Self> {

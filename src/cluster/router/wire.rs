@@ -37,9 +37,8 @@ pub(super) fn tagged<const N: usize>(tag: [u8; N], value: &impl Serialize) -> By
     let mut message = Vec::with_capacity(192);
     message.push(MESSAGE_V1);
     message.extend(tag);
-    postcard::to_extend(value, message)
-        .expect("plain structs encode into memory")
-        .into()
+    postcard::to_extend(value, &mut message).expect("plain structs encode into memory");
+    message.into()
 }
 
 impl<T: Serialize + DeserializeOwned, const N: usize> Codec<T> for [u8; N] {

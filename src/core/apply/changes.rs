@@ -159,8 +159,8 @@ pub(crate) fn collect(key: TaskKey, loaded: &mut LoadedTask, changes: &mut Chang
     if loaded.stored_state == loaded.state {
         return digest;
     }
-    let before = loaded.stored_state.as_ref().map(timers_of).unwrap_or_default();
-    let after = loaded.state.as_ref().map(timers_of).unwrap_or_default();
+    let before = loaded.stored_state.as_ref().map_or_default(timers_of);
+    let after = loaded.state.as_ref().map_or_default(timers_of);
     let change = |at_ms: &u64| DueChange {
         at_ms: *at_ms,
         key,

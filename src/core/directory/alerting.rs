@@ -70,7 +70,7 @@ impl Usage {
     ) -> Self {
         let table = R::table(directory);
         let size = |key: &str, value: &R| {
-            key.len() + extra_bytes(value) + postcard::to_stdvec(value).map_or(0, |bytes| bytes.len())
+            key.len() + extra_bytes(value) + postcard::to_vec(value).map_or(0, |bytes| bytes.len())
         };
         let bytes = size(key, value);
 

@@ -53,7 +53,7 @@ impl Directory {
     }
 
     pub fn flow_pace(&self, key: &str) -> Pace {
-        self.flows.get(key).map(|limits| limits.pace).unwrap_or_default()
+        self.flows.get(key).map_or_default(|limits| limits.pace)
     }
 
     /// A sentence about the pause or the limits of a flow. `None` if it has neither.

@@ -123,7 +123,7 @@ mod tests {
     #[test]
     fn the_edits_and_their_section_are_frozen() {
         let edits = [pause("n/f", 1, 9), Edit::ResumeFlow("n/f".to_owned(), 5)];
-        let bytes = postcard::to_stdvec(&edits).expect("they encode");
+        let bytes = postcard::to_vec(&edits).expect("they encode");
         assert_eq!(bytes, b"\x11\x03n/f\x01\x01x\x09\x12\x03n/f\x05");
 
         let frozen = b"\x01\x02\x01\x0e\x0a\x01\x03n/f\x01\x01\x05\x01x";

@@ -100,7 +100,7 @@ fn first_attempt_start_ms(state: &TaskState, fire: FireKey) -> Option<u64> {
 
 /// The text to show for a run, given the details of its last attempt. Empty if there are none.
 pub fn excerpt(detail: Option<AttemptDetail>) -> String {
-    detail.map(|detail| detail.summary()).unwrap_or_default()
+    detail.map_or_default(|detail| detail.summary())
 }
 
 /// A finished run in the list of runs, stored in its task's group.

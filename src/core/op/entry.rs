@@ -70,7 +70,7 @@ pub fn join<'a>(parts: impl Iterator<Item = &'a EncodedOps> + Clone) -> Vec<u8> 
     let bytes: usize = parts.clone().map(EncodedOps::bytes).sum();
     let mut entry = Vec::with_capacity(bytes + 11);
     entry.push(ENTRY_V1);
-    entry = postcard::to_extend(&count, entry).expect("a number encodes into memory");
+    postcard::to_extend(&count, &mut entry).expect("a number encodes into memory");
     parts.for_each(|part| entry.extend_from_slice(&part.bytes));
     entry
 }

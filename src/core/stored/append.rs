@@ -1,5 +1,7 @@
 //! Encodes values with postcard at the end of an existing buffer.
 
+use std::convert::Infallible;
+
 use postcard::ser_flavors::Flavor;
 use serde::Serialize;
 
@@ -12,15 +14,17 @@ struct Appending<'a>(&'a mut Vec<u8>);
 
 impl Flavor for Appending<'_> {
     type Output = ();
+    type PushError = Infallible;
+    type FinalizeError = Infallible;
 
     #[inline]
-    fn try_push(&mut self, byte: u8) -> postcard::Result<()> {
+    fn try_push(&mut self, byte: u8) -> Result<(), Infallible> {
         self.0.push(byte);
         Ok(())
     }
 
     #[inline]
-    fn try_extend(&mut self, bytes: &[u8]) -> postcard::Result<()> {
+    fn try_extend(&mut self, bytes: &[u8]) -> Result<(), Infallible> {
         // Most numbers in a record take one byte, for which postcard's own flavors would call `memcpy`.
         match bytes {
             [byte] => self.0.push(*byte),
@@ -29,7 +33,7 @@ impl Flavor for Appending<'_> {
         Ok(())
     }
 
-    fn finalize(self) -> postcard::Result<()> {
+    fn finalize(self) -> Result<(), Infallible> {
         Ok(())
     }
 }

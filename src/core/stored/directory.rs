@@ -107,7 +107,7 @@ mod tests {
     fn a_move_is_frozen() {
         let (from, to) = ("a".to_owned(), "b".to_owned());
         let edit = Edit::RecordMove("n".to_owned(), crate::signing::OriginMove { from, to });
-        assert_eq!(postcard::to_stdvec(&edit).expect("it encodes"), b"\x10\x01n\x01a\x01b");
+        assert_eq!(postcard::to_vec(&edit).expect("it encodes"), b"\x10\x01n\x01a\x01b");
 
         let moved = Directory::default().edited(&edit).expect("room");
         let frozen = b"\x01\x01\x01\x0d\x08\x01\x01n\x01\x01a\x01b";
@@ -129,7 +129,7 @@ mod tests {
                 .iter()
                 .fold(directory, |all, edit| all.edited(edit).expect("room"))
         };
-        let edit = postcard::to_stdvec(&Edit::quota(Some("n".to_owned()), quota));
+        let edit = postcard::to_vec(&Edit::quota(Some("n".to_owned()), quota));
         assert_eq!(edit.expect("it encodes"), [8, 1, 1, b'n', 1, 4, 0, 0, 1, 5, 1, 6]);
         let limited = both(Directory::default(), quota);
         let frozen = [

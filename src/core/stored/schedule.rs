@@ -163,7 +163,7 @@ mod tests {
                 anchor_ms: Some(300),
                 timezone: Some("UTC".into()),
             };
-            let bytes = postcard::to_allocvec(&ScheduleV1::from(&schedule)).expect("it encodes");
+            let bytes = postcard::to_vec(&ScheduleV1::from(&schedule)).expect("it encodes");
             assert_eq!(bytes, [5, ordinal, 14, 1, 0xac, 2, 1, 3, b'U', b'T', b'C']);
 
             let read: ScheduleV1<'_> = postcard::from_bytes(&bytes).expect("it decodes");

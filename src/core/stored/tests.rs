@@ -483,7 +483,7 @@ fn the_directory_is_frozen() {
 fn a_hold_is_frozen_and_leaves_no_trace() {
     let hold = Edit::HoldFiring(Some(3));
     let held = Directory::default().edited(&hold).expect("always possible");
-    assert_eq!(postcard::to_stdvec(&hold).expect("it encodes"), [6, 1, 3]);
+    assert_eq!(postcard::to_vec(&hold).expect("it encodes"), [6, 1, 3]);
     assert_eq!(encode_directory(&held), [1, 1, 1, 5, 1, 3]);
     let resumed = held.edited(&Edit::HoldFiring(None)).expect("always possible");
     assert_eq!(encode_directory(&resumed), [1, 2, 0]);

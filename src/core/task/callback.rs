@@ -74,7 +74,7 @@ impl Callback {
     }
 
     pub fn set_moved_from(&mut self, moved_from: Vec<String>) {
-        let others = self.handling.take().map(|handling| *handling).unwrap_or_default();
+        let others = self.handling.take().map_or_default(|handling| *handling);
         self.handling = RareCallbackOptions { moved_from, ..others }.boxed();
     }
 

@@ -24,8 +24,9 @@ pub struct AttemptKey {
 impl AttemptKey {
     /// The key of the row that stores this attempt's [`AttemptDetail`].
     pub fn row(self, task: TaskKey) -> AuxKey {
-        let order = postcard::to_extend(&self, task.0.to_vec());
-        AttemptDetail::key(order.expect("plain structs encode into memory"), task)
+        let mut order = task.0.to_vec();
+        postcard::to_extend(&self, &mut order).expect("plain structs encode into memory");
+        AttemptDetail::key(order, task)
     }
 }
 

@@ -52,7 +52,7 @@ impl ObservedDeliver {
     }
 
     pub(super) fn take(&self) -> Vec<ClockAttempt> {
-        self.record.lock().as_mut().map(std::mem::take).unwrap_or_default()
+        self.record.lock().as_mut().map_or_default(std::mem::take)
     }
 
     /// Replaces the test clock's time in an attempt by the real time, with which its request is then signed. Receivers

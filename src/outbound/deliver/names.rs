@@ -227,7 +227,7 @@ impl Names {
     pub(super) fn last_known(&self, name: &str) -> Vec<IpAddr> {
         let mut names = self.0.names.lock();
         let found = names.get_mut(name).and_then(|known| known.found.as_ref());
-        found.map(|found| found.addresses.to_vec()).unwrap_or_default()
+        found.map_or_default(|found| found.addresses.to_vec())
     }
 
     /// No server was reachable at the addresses of this name: the next caller starts a new lookup, but at most once in

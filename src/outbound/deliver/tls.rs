@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use rustls::crypto::{self, CryptoProvider};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ClientConfig, RootCertStore};
 
 use crate::deliver::DeliverBuildError;
 use crate::deliver::failure::chain;
-use xcron_runtime::trust::{Trust, certificates_in};
+use xcron_runtime::trust::{Trust, certificates_in, crypto_provider};
 
 /// A client certificate with its chain, and its key.
 pub(super) type Identity = (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>);
@@ -26,7 +26,7 @@ pub(super) fn client_config(
 
     let provider = match CryptoProvider::get_default() {
         Some(installed) => Arc::clone(installed),
-        None => Arc::new(crypto::ring::default_provider()),
+        None => Arc::new(crypto_provider()),
     };
     let config = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()

@@ -4,7 +4,6 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener};
 use std::thread::JoinHandle;
 
-use rustls::crypto::ring;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
@@ -16,6 +15,7 @@ use super::tests::{delivered, made, resolving, sent, status, unsent};
 use super::*;
 use xcron_core::reason::{Cause, NoAnswer};
 use xcron_core::retry::Wish;
+use xcron_runtime::trust::crypto_provider;
 
 /// Signed the target's certificate.
 const ROOT_PEM: &str = include_str!("../../../tests/certificates/ca.pem");
@@ -46,7 +46,7 @@ fn target(certificate: &str) -> (SocketAddr, JoinHandle<Option<String>>) {
 fn target_for(certificate: &str, clients: Arc<dyn ClientCertVerifier>) -> (SocketAddr, JoinHandle<Option<String>>) {
     let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).expect("a certificate")];
     let key = PrivateKeyDer::from_pem_slice(TARGET_KEY_PEM.as_bytes()).expect("a key");
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()))
         .with_safe_default_protocol_versions()
         .expect("ring has them")
         .with_client_cert_verifier(clients)
@@ -253,7 +253,7 @@ async fn a_target_gets_the_client_certificate_that_the_file_of_credentials_has()
     let mut clients = RootCertStore::empty();
     let known = CertificateDer::from_pem_slice(CLIENT_PEM.as_bytes()).expect("a certificate");
     clients.add(known).expect("a certificate");
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(clients), Arc::new(ring::default_provider()));
+    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(clients), Arc::new(crypto_provider()));
     let verifier = verifier.build().expect("there is a root");
     let directory = tempfile::tempdir().expect("a temporary directory");
     let file = directory.path().join("credentials.toml");

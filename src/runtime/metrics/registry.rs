@@ -28,7 +28,7 @@ impl Default for Registry {
         let build = Info::new([
             ("version", version::VERSION),
             ("commit", version::commit().unwrap_or_default()),
-            ("tzdata", version::tzdata().unwrap_or_default()),
+            ("tzdata", version::tzdata()),
         ]);
         own.register("build", "Build information", build);
         Self {

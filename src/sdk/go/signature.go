@@ -20,7 +20,7 @@ func parseSecrets(secrets string) (signingKeys, error) {
 	invalid := errors.New("xcron: Config.Secret must be whsec_ and base64, as `xcron secret URL` prints it")
 
 	var keys signingKeys
-	for _, secret := range strings.Fields(secrets) {
+	for secret := range strings.FieldsSeq(secrets) {
 		encoded, hasPrefix := strings.CutPrefix(secret, "whsec_")
 		key, err := base64.StdEncoding.DecodeString(encoded)
 		if !hasPrefix || err != nil || len(key) == 0 {

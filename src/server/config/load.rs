@@ -172,7 +172,7 @@ impl Args for Flags {
         let defaults: BTreeMap<String, String> = values(&Config::default()).into_iter().collect();
         let of_its_key = |arg: Arg| match defaults.get_key_value(arg.get_id().as_str()) {
             Some((key, default)) => {
-                let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
+                let help = arg.get_help().map_or_default(ToString::to_string);
                 // clap needs static names. A command is built only once or twice, so the leak is small.
                 with_parser(arg)
                     .long(flag(key).leak().trim_start_matches("--"))

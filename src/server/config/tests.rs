@@ -70,7 +70,7 @@ fn every_key_is_a_flag_and_a_variable_of_the_same_name() {
             argument.get_env().and_then(|name| name.to_str()),
             Some(variable(key).as_str())
         );
-        let help = argument.get_help().map(ToString::to_string).unwrap_or_default();
+        let help = argument.get_help().map_or_default(ToString::to_string);
         assert!(help.contains("[default: "), "{key} does not tell its default: {help}");
         settings += 1;
     }

@@ -5,11 +5,12 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use rustls::ServerConfig;
 use rustls::server::ResolvesServerCert;
-use rustls::{ServerConfig, crypto};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
+use xcron_runtime::trust::crypto_provider;
 
 /// The first byte of every TLS connection.
 const HANDSHAKE_RECORD: u8 = 0x16;
@@ -19,7 +20,7 @@ const PLAIN_TEXT: &str = "this port requires HTTPS: use https:// instead of http
 pub type Certificate = Arc<dyn ResolvesServerCert>;
 
 pub(crate) fn acceptor(certificate: Certificate) -> TlsAcceptor {
-    let config = ServerConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(Arc::new(crypto_provider()))
         .with_safe_default_protocol_versions()
         .expect("the provider has the default versions")
         .with_no_client_auth();

@@ -194,7 +194,7 @@ pub(super) fn count_ahead(group: &Group, now_ms: u64, rows_max: usize, counts: &
     let scanned = group
         .store()
         .dues_bounded((now_ms, TaskKey([0; 16])), last_ms, rows_max);
-    let (rows, stopped_at) = scanned.map(|dues| (dues.found, dues.stopped_at)).unwrap_or_default();
+    let (rows, stopped_at) = scanned.map_or_default(|dues| (dues.found, dues.stopped_at));
     for (count, end_ms) in counts.iter_mut().zip(ends_ms) {
         let within = &rows[..rows.partition_point(|(at_ms, ..)| *at_ms < end_ms)];
         count.tasks += within

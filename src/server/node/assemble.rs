@@ -354,7 +354,7 @@ fn part_in_cluster<P>(
             audit: world.audit.clone(),
             operations: operations.clone(),
         })),
-        remembered: Arc::new(move || memory.as_ref().map(Memory::addresses).unwrap_or_default()),
+        remembered: Arc::new(move || memory.as_ref().map_or_default(Memory::addresses)),
         foreign: world.peers.as_ref().and_then(|peers| peers.foreign.clone()),
         node: world.identity.node,
         cluster: world.identity.cluster,

@@ -125,12 +125,12 @@ fn open(path: &Path) -> io::Result<fs::File> {
 
 /// Whether a crash has left part of a line at the end of the file.
 fn ends_within_line(path: &Path) -> bool {
-    let mut last = [b'\n'];
+    let mut last = *b"\n";
     let read = fs::File::open(path).and_then(|mut file| {
         file.seek(SeekFrom::End(-1))?;
         file.read_exact(&mut last)
     });
-    read.is_ok() && last != [b'\n']
+    read.is_ok() && last != *b"\n"
 }
 
 struct Log {

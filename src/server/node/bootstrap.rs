@@ -155,7 +155,7 @@ async fn among_others<P: net::ListenPeers>(
     let (node, key) = (facts.node, own_key(known.as_ref(), bootstrap.entropy.as_ref()));
     let cluster = known.as_ref().map(|known| known.cluster);
     let memory = Memory::load(bootstrap.identity_store.clone(), clock.clone())?;
-    memory.set_start(known.as_ref().map(|known| known.start).unwrap_or_default());
+    memory.set_start(known.as_ref().map_or_default(|known| known.start));
     let (remember, entropy) = (Arc::new(memory.clone()), bootstrap.entropy.clone());
     let greeting = Greeting::new((node, key), cluster, secret.clone(), entropy, remember);
     let greeter = Greeter::start(peer_access.listener, greeting.clone());
@@ -317,7 +317,7 @@ fn own_facts(config: &Config, node: NodeId, known: Option<&Identity>, api: Socke
         zone: config.zone.clone(),
         version: version::VERSION.to_owned(),
         commit: version::commit().map(str::to_owned),
-        tzdata: version::tzdata().map(str::to_owned),
+        tzdata: Some(version::tzdata().to_owned()),
         commands: config.announced_release(),
         cluster: known.map(|known| known.cluster),
         groups: known.map(|known| known.groups),

@@ -14,10 +14,10 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{PrivateKeyDer, UnixTime};
 use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
-use rustls::{CertificateError, RootCertStore, crypto};
+use rustls::{CertificateError, RootCertStore};
 
 use crate::foresight::Validity;
-use xcron_runtime::trust::certificates_in;
+use xcron_runtime::trust::{certificates_in, crypto_provider};
 
 /// The files cannot be used as a certificate and its key.
 #[derive(Debug, thiserror::Error)]
@@ -116,7 +116,7 @@ fn read(cert: &Path, key: &Path) -> Result<CertifiedKey, BadCertificate> {
     };
     let chain = certificates_in(&text(cert)?).ok_or_else(|| form(cert, "certificate"))?;
     let private = PrivateKeyDer::from_pem_slice(&text(key)?).map_err(|_| form(key, "private key"))?;
-    CertifiedKey::from_der(chain, private, &crypto::ring::default_provider()).map_err(|error| BadCertificate::Key {
+    CertifiedKey::from_der(chain, private, &crypto_provider()).map_err(|error| BadCertificate::Key {
         cert: cert.to_owned(),
         key: key.to_owned(),
         error,

@@ -276,11 +276,7 @@ impl Remember for Memory {
                     let entry = table.entry(node, self.0.clock.wall_ms());
                     (entry.start, entry.key) = (progress.start, Some(key));
                 }
-                let log = table
-                    .peers
-                    .get(&node)
-                    .map(|entry| entry.log.clone())
-                    .unwrap_or_default();
+                let log = table.peers.get(&node).map_or_default(|entry| entry.log.clone());
                 log.raise(progress.log);
                 Ok((log, table.version))
             }

@@ -27,10 +27,10 @@ const HEALTH_REPORT_BACKOFF: Duration = Duration::from_secs(10);
 /// dropped.
 pub(super) async fn run(node: &Node, api: &ApiState, readiness: &Verdicts, client: Option<HttpDeliver>) -> Infallible {
     let Some(client) = client else {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     };
     let Ok(Some(url)) = node.config.watchdog_url.url() else {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     };
 
     let obstacle = || find_obstacle(node, api, readiness);

@@ -204,7 +204,7 @@ impl<'a> Example<'a> {
         } else {
             format!(" -X {method}")
         };
-        let data = self.body.map(|body| format!(" \\\n  -d '{body}'")).unwrap_or_default();
+        let data = self.body.map_or_default(|body| format!(" \\\n  -d '{body}'"));
         format!("curl{verb} http://127.0.0.1:8000{path}{data}")
     }
 

@@ -79,7 +79,7 @@ fn folded(title: &str, html: &str) -> String {
 /// The first page: a first call, and every operation and schema by name. Each has the anchor that links have always used.
 pub(super) fn index(document: &Value) -> String {
     let mut page = head("Introduction", &sdk_choice());
-    let first = calls(document, &RESOURCES[0]).first().map(example).unwrap_or_default();
+    let first = calls(document, &RESOURCES[0]).first().map_or_default(example);
     // Writing to a `String` cannot fail.
     let _ = writeln!(
         page,
@@ -158,9 +158,7 @@ fn section(document: &Value, call: &Call<'_>) -> String {
         } else {
             escaped(path)
         },
-        scope
-            .map(|scope| format!(" <span class=\"tag\">scope {scope}</span>"))
-            .unwrap_or_default(),
+        scope.map_or_default(|scope| format!(" <span class=\"tag\">scope {scope}</span>")),
         prose(text(about, "description"))
     );
     if !path.is_empty() {

@@ -87,7 +87,7 @@ async fn docs_page<S>(
     _: State<Arc<S>>,
     name: Result<Path<PageName>, ApiError>,
 ) -> Result<Either<Html<200>, Html<404>>, ApiError> {
-    let name = name.map(|Path(PageName(name))| name).unwrap_or_default();
+    let name = name.map_or_default(|Path(PageName(name))| name);
     Ok(match operations::page(api_document(), &name) {
         Some((title, body)) => Either::Left(Html::new(&format!("/docs/{name}"), title, &body)),
         None => Either::Right(Html::new("", "Unknown page", "<h1>Unknown page</h1>\n")),

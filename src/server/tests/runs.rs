@@ -113,7 +113,7 @@ async fn a_bad_filter_is_refused_with_its_name() {
         ("tasks?health=good", r#"invalid `health`: must be "scheduled""#),
     ] {
         let answer = get(&app, &format!("/v1/{path}")).await;
-        let detail = answer.json()["detail"].as_str().map(str::to_owned).unwrap_or_default();
+        let detail = answer.json()["detail"].as_str().map_or_default(str::to_owned);
         assert!(
             answer.status == StatusCode::BAD_REQUEST && detail.contains(cause),
             "{path}: {detail}"

@@ -441,7 +441,7 @@ impl Batch {
             if let Some(trail) = &self.trail {
                 let entry = AuditedAction {
                     result: audited.to_owned(),
-                    ..id.map(audited_action).unwrap_or_default()
+                    ..id.map_or_default(audited_action)
                 };
                 trail.record(result.status, &entry);
             }

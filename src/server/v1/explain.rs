@@ -267,7 +267,7 @@ fn notes(
     if let (Some(timetable), Some(first), Some(last)) = (timetable, next.first(), next.last()) {
         let shown_ms = first.at.as_millis()..=last.at.as_millis();
         let of_clock = |cron: &Cron| cron.clock_notes(now_ms.max(timetable.start_ms), &shown_ms, language);
-        notes.extend(timetable.rhythm.cron().map(of_clock).unwrap_or_default());
+        notes.extend(timetable.rhythm.cron().map_or_default(of_clock));
     }
     let calendar = bounds
         .calendar

@@ -90,7 +90,7 @@ async fn tasks(
     let next = next.map(|next| {
         let cursor = cursors.token(&next.to_string());
         let finished = if with_finished { "&finished=true" } else { "" };
-        let namespace = only.map(|name| format!("&namespace={name}")).unwrap_or_default();
+        let namespace = only.map_or_default(|name| format!("&namespace={name}"));
         format!("/v1/export?cursor={cursor}{finished}{namespace}")
     });
     Ok(Page(Ndjson(lines.into()), next))

@@ -166,7 +166,7 @@ async fn patch(
 
 fn stored_limits(call: &ResourceRequest) -> FlowLimits {
     let stored = call.directory.flows.get(&call.resource_key());
-    stored.map(Resource::show).unwrap_or_default()
+    stored.map_or_default(Resource::show)
 }
 
 async fn set_limits(
@@ -226,7 +226,7 @@ async fn pause(
     QueryFirst(query): QueryFirst<FlowWriteQuery>,
     body: Option<Json<PauseFlow>>,
 ) -> Result<Json<Flow>, ApiError> {
-    let PauseFlow { note, until } = body.map(|Json(body)| body).unwrap_or_default();
+    let PauseFlow { note, until } = body.map_or_default(|Json(body)| body);
     let note = note.unwrap_or_default();
     if note.chars().count() > NOTE_CHARS_MAX {
         return Err(must_be("note", format!("at most {NOTE_CHARS_MAX} characters")).into());

@@ -77,7 +77,7 @@ impl Forecasts {
     fn of(&self, namespace: Option<&Namespace>) -> Arc<CacheEntry> {
         let mut all = self.recent.lock();
         let found = all.iter().position(|(other, _)| other.as_ref() == namespace);
-        let kept = found.map(|at| all.remove(at).1).unwrap_or_default();
+        let kept = found.map_or_default(|at| all.remove(at).1);
         all.push((namespace.cloned(), kept.clone()));
         let mut surplus = all.len().saturating_sub(FORECASTS_KEPT);
         all.retain(|(_, kept)| {

@@ -157,7 +157,7 @@ async fn cancel_run(
 #[inline]
 fn idempotency_key_of_cancel(api: &ApiState, client_key: Option<u128>, run_id: Option<FireId>) -> u128 {
     // Hash the run's id into the key, so that the same key for another run counts as a new request.
-    let run_id_text = run_id.map(|id| id.to_string()).unwrap_or_default();
+    let run_id_text = run_id.map_or_default(|id| id.to_string());
     let stored_key = bind_key_to_request(client_key, "cancel-run", Condition::None, run_id_text.as_bytes());
     stored_key.unwrap_or_else(|| random_key(api.entropy.as_ref()))
 }

@@ -388,7 +388,7 @@ impl Filter {
             .map(|(name, value)| Facet::Label(label_hash(name, value)));
         let failed = self.has_failed.then_some(Facet::Failed);
         let paused = (self.status == Some(StatusFilter::Paused)).then_some(Facet::Paused);
-        let namespace = Some(self.namespace.as_str()).filter(|_| !self.namespace.is_default());
+        let namespace = (!self.namespace.is_default()).then_some(self.namespace.as_str());
         // The index of `timers-HASH` lacks the tasks in the flows of its handlers.
         let indexed_flow = self.flow.as_deref().filter(|name| !is_timers_flow(name));
         let flow = indexed_flow.map(|name| Facet::Label(secondary_index::flow(name)));

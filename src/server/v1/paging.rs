@@ -26,7 +26,7 @@ pub(super) fn target(namespace: &Namespace, value: Option<&str>) -> Result<Optio
             "invalid `target` {value:?}: must be a scheme, host and port, such as https://example.com:8443"
         )));
     }
-    let namespace = Some(namespace.as_str()).filter(|_| !namespace.is_default());
+    let namespace = (!namespace.is_default()).then_some(namespace.as_str());
     Ok(Some(target_in(namespace, value)))
 }
 

@@ -178,7 +178,7 @@ async fn revoke(
     name: Result<Path<TokenName>, ApiError>,
 ) -> Result<Json<TokenRevoked>, ApiError> {
     // No token has a name that cannot be decoded.
-    let name = name.map(|Path(TokenName(name))| name).unwrap_or_default();
+    let name = name.map_or_default(|Path(TokenName(name))| name);
     let not_found = || ApiError::new(Code::TokenNotFound, format!("token {name:?} not found"));
     let is_valid = match name.split_once(':') {
         Some((namespace, name)) => Namespace::parse(namespace).is_ok() && is_plain(name),

@@ -203,7 +203,7 @@ impl Index {
     fn change(&mut self, group: u16, f: impl FnOnce(&mut RecoveredGroup)) -> Result<(), WalError> {
         let known = self.groups.get(&group);
         let before = known.map_or(0, |known| head_group_bytes(&known.state));
-        let mut state = known.map(|known| known.state.clone()).unwrap_or_default();
+        let mut state = known.map_or_default(|known| known.state.clone());
         f(&mut state);
         let head_bytes = self.head_bytes - before + head_group_bytes(&state);
         if head_bytes > self.limits.head_bytes && head_bytes > self.head_bytes {

@@ -43,10 +43,7 @@ impl Play {
     /// Returns the status of the response.
     pub async fn receive(&mut self, callback: &Callback) -> u16 {
         let Callback { id, due, trigger, .. } = callback;
-        let (mood, from) = (
-            self.mood,
-            callback.from.map(|from| in_ticks(from) + "..").unwrap_or_default(),
-        );
+        let (mood, from) = (self.mood, callback.from.map_or_default(|from| in_ticks(from) + ".."));
         self.log(format_args!(
             "{id:.6} arrives: {trigger} {from}{}, {mood:?}",
             in_ticks(*due)

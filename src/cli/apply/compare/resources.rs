@@ -116,7 +116,7 @@ impl Comparer<'_> {
         Ok(WritePreview {
             definition: normalized_definition,
             // Only a calendar's report has an `effect`: how the runs of the tasks that use it would change.
-            runs: report.effect.map(runs::of_calendar).unwrap_or_default(),
+            runs: report.effect.map_or_default(runs::of_calendar),
             notes: report.warning.into_iter().chain(report.notes).collect(),
         })
     }

@@ -6,7 +6,7 @@
 
 use anyhow::Context;
 use futures_util::TryStreamExt;
-use jiff::{ToSpan, Zoned};
+use jiff::{ToSpan, ZonedDateTime};
 
 use crate::dev::demo::Demo;
 use crate::dev::demo::jobs::{self, CLEARING};
@@ -31,7 +31,7 @@ enum Stage {
     LastDay,
 }
 
-fn timestamp(zoned: &Zoned) -> anyhow::Result<Timestamp> {
+fn timestamp(zoned: &ZonedDateTime) -> anyhow::Result<Timestamp> {
     Ok(Timestamp::from_millis(zoned.timestamp().as_millisecond().try_into()?))
 }
 
@@ -43,7 +43,7 @@ impl Demo {
     }
 
     /// The stages with their times, in order.
-    fn stages(&self) -> anyhow::Result<[(Zoned, Stage); 3]> {
+    fn stages(&self) -> anyhow::Result<[(ZonedDateTime, Stage); 3]> {
         let day_ago = self.started.checked_sub(24.hours())?;
         let mut stages = [
             // The pipeline's monthly statement is due on the 1st.
@@ -86,7 +86,7 @@ impl Demo {
 
     /// Creates the everyday schedules, and the timers that are due in the 24 hours from `start`. The test clock shows
     /// `now`, which is later than `start` if a clearing job was running then.
-    async fn create_last_day(&self, client: &Client, start: &Zoned, now: Timestamp) -> anyhow::Result<()> {
+    async fn create_last_day(&self, client: &Client, start: &ZonedDateTime, now: Timestamp) -> anyhow::Result<()> {
         let shop = &self.services.shop;
         tasks::create_schedules(client, &self.services).await?;
 
@@ -102,7 +102,7 @@ impl Demo {
         for half_hour in now_secs / HALF_HOUR_SECS + 1..=end_secs / HALF_HOUR_SECS {
             let due_secs = half_hour * HALF_HOUR_SECS;
             let due = jiff::Timestamp::from_second(due_secs.try_into()?)?;
-            let hour = due.to_zoned(start.time_zone().clone()).hour();
+            let hour = due.to_zoned_datetime(start.time_zone().clone()).hour();
             // The arbitrary addition keeps the chart from looking like a staircase.
             let releases = RELEASES_BY_HOUR[usize::from(hour.unsigned_abs())] + half_hour * half_hour % 7 % 3;
 

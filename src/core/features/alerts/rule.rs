@@ -173,7 +173,7 @@ mod tests {
         };
         let bytes = [1, 1, 10, 0, 0, 0];
 
-        assert_eq!(postcard::to_stdvec(&when).expect("it encodes"), bytes);
+        assert_eq!(postcard::to_vec(&when).expect("it encodes"), bytes);
         assert_eq!(postcard::from_bytes::<Conditions>(&bytes).ok(), Some(when));
     }
 }

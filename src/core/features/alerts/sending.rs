@@ -355,7 +355,7 @@ pub(super) fn has_passed(end_ms: u64, longest_ms: u64, now_ms: u64) -> bool {
 }
 
 pub(super) fn settings_hash(channel: &Channel) -> u64 {
-    xxh3_64(&postcard::to_stdvec(channel).expect("plain structs encode into memory"))
+    xxh3_64(&postcard::to_vec(channel).expect("plain structs encode into memory"))
 }
 
 #[cfg(test)]

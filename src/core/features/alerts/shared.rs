@@ -25,7 +25,7 @@ impl Addressed {
 
     pub(crate) fn add(&mut self, audience: Vec<RuleId>, later: EventDigest) {
         let known = self.0.iter().position(|(known, _)| *known == audience);
-        let mut events = known.map(|index| self.0.remove(index).1).unwrap_or_default();
+        let mut events = known.map_or_default(|index| self.0.remove(index).1);
         events.merge(later);
         self.0.push((audience, events));
     }

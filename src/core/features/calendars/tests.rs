@@ -186,7 +186,7 @@ fn hex(bytes: &[u8]) -> String {
 }
 
 fn encoded(value: &impl Serialize) -> String {
-    hex(&postcard::to_stdvec(value).expect("it encodes"))
+    hex(&postcard::to_vec(value).expect("it encodes"))
 }
 
 #[test]

@@ -287,8 +287,7 @@ impl Leader {
 
     fn detail(&self, attempt: AttemptKey) -> AttemptDetail {
         let Ok(row) = self.group.auxiliary(&attempt.row(self.key));
-        row.map(|bytes| AttemptDetail::decode(&bytes).expect("a detail"))
-            .unwrap_or_default()
+        row.map_or_default(|bytes| AttemptDetail::decode(&bytes).expect("a detail"))
     }
 
     fn detail_of(&self, sent: JobTicket) -> AttemptDetail {
@@ -313,7 +312,7 @@ impl Leader {
 }
 
 fn hex(value: &impl serde::Serialize) -> String {
-    let bytes = postcard::to_stdvec(value).expect("it encodes");
+    let bytes = postcard::to_vec(value).expect("it encodes");
     bytes
         .iter()
         .fold(String::new(), |text, byte| format!("{text}{byte:02x}"))

@@ -214,7 +214,7 @@ impl<'a> Deadlines<'a> {
     fn new(task: Option<&Task>, state: &'a TaskState, directory: &Directory) -> Self {
         Self {
             state,
-            flow_pauses: task.map(|task| directory.timed_pauses_of(task)).unwrap_or_default(),
+            flow_pauses: task.map_or_default(|task| directory.timed_pauses_of(task)),
             overdue_after_ms: task.and_then(|task| task.definition.overdue_after_ms),
             created_ms: task.map_or(0, |task| task.created_ms),
             job_allowed_until_ms: task.map_or(0, |task| first_due_after_job_start_ms(task, state)),

@@ -45,6 +45,6 @@ pub fn ending_run<V: View>(view: &V, key: TaskKey, state: &TaskState) -> Result<
         let Some(number) = older_pages.next() else {
             return Ok(None);
         };
-        outcomes = view.page(key, number)?.map(|page| page.outcomes).unwrap_or_default();
+        outcomes = view.page(key, number)?.map_or_default(|page| page.outcomes);
     }
 }

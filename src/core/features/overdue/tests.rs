@@ -179,7 +179,7 @@ fn the_bytes_of_a_report_and_its_marks_are_frozen() {
     };
     let expected = [&[12, 1][..], &key.0, &[2, 1], &[3; 8], &[2, 6, 7, 9, 9, 4, 5, 0]].concat();
     assert_eq!(
-        postcard::to_stdvec(&AlertOp::ReportOverdue(report)).expect("it encodes"),
+        postcard::to_vec(&AlertOp::ReportOverdue(report)).expect("it encodes"),
         expected
     );
 }

@@ -269,7 +269,7 @@ pub(super) fn close_period(ledger: &mut PeriodLedger, run: PeriodRun, at_ms: u64
 
     // The period may have no entry, for example if it was missed. Its time span and note then stay empty.
     let entry = ledger.mark_succeeded(run.index);
-    let (span_ms, note) = entry.map(|entry| (entry.span_ms, entry.note)).unwrap_or_default();
+    let (span_ms, note) = entry.map_or_default(|entry| (entry.span_ms, entry.note));
     Some(ClosedPeriod {
         run,
         span_ms,

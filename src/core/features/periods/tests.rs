@@ -17,7 +17,7 @@ mod year;
 const DUE_MS: u64 = 1_804_035_600_000;
 
 fn hex(value: &impl serde::Serialize) -> String {
-    postcard::to_stdvec(value)
+    postcard::to_vec(value)
         .expect("it encodes")
         .iter()
         .fold(String::new(), |text, byte| format!("{text}{byte:02x}"))

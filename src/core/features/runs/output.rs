@@ -24,16 +24,14 @@ impl AuxRow for KeptOutput {
 impl KeptOutput {
     /// The row key for an attempt. A namespace's rows sort by the run's due time, then by attempt number.
     pub(crate) fn row(namespace: &str, task: TaskKey, attempt: AttemptKey) -> AuxKey {
-        let order = [
+        let mut order = [
             &namespace_prefix(namespace)[..],
             &attempt.fire.due_ms.to_be_bytes(),
             &attempt.number.to_be_bytes(),
         ]
         .concat();
-        Self::key(
-            postcard::to_extend(&attempt.fire, order).expect("plain structs encode into memory"),
-            task,
-        )
+        postcard::to_extend(&attempt.fire, &mut order).expect("plain structs encode into memory");
+        Self::key(order, task)
     }
 }
 

@@ -268,7 +268,7 @@ fn the_bytes_of_rows_and_operations_are_frozen() {
         remove_failed(&group, 2_000),
         remove_counts("n", 1),
     ];
-    let ops = ops.map(|op| hex(&postcard::to_stdvec(&op).expect("encodes")));
+    let ops = ops.map(|op| hex(&postcard::to_vec(&op).expect("encodes")));
     let rows = [
         row::<RunRow>(&group),
         row::<HourCounts>(&group),

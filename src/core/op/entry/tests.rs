@@ -364,7 +364,7 @@ fn the_bytes_of_lost_and_concurrent_runs_are_frozen() {
         (TrackingOp::ExpireWithFailures { key: KEY, at_ms: 1 }, "10 K 01"),
         (TrackingOp::Begin(begun), "11 K 01 02 030000 04 000000 0105"),
     ] {
-        let bytes = postcard::to_stdvec(&op).expect("it encodes");
+        let bytes = postcard::to_vec(&op).expect("it encodes");
         assert_eq!(hex(&bytes), frozen.replace('K', &"ab".repeat(16)).replace(' ', ""));
     }
 }

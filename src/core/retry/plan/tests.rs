@@ -286,7 +286,7 @@ fn the_record_is_frozen() {
     for time in [&mut failures.first_handled_ms, &mut failures.futile_since_ms] {
         *time = time.map(|at_ms| at_ms - FIRST_DUE_MS);
     }
-    assert_eq!(postcard::to_stdvec(&failures), Ok(vec![7, 0, 0, 0, 1, 1, 1, 1, 1]));
+    assert_eq!(postcard::to_vec(&failures), Ok(vec![7, 0, 0, 0, 1, 1, 1, 1, 1]));
 }
 
 proptest! {

@@ -1,6 +1,6 @@
 module xcron/xcrongorm
 
-go 1.25.0
+go 1.27.0
 
 require (
 	gorm.io/gorm v1.31.2

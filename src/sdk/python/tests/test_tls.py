@@ -10,7 +10,7 @@ import xcron
 
 NEW = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 2"
 CERTIFICATES = [
-    # Python 3.13 refuses a CA without keyUsage.
+    # Python refuses a CA without keyUsage.
     f"{NEW} -subj /CN=ca -keyout ca.key -out ca.pem -addext keyUsage=critical,keyCertSign",
     f"{NEW} -subj /CN=node -keyout node.key -out node.pem -CA ca.pem -CAkey ca.key"
     " -addext basicConstraints=CA:FALSE -addext subjectAltName=IP:127.0.0.1",

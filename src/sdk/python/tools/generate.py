@@ -46,7 +46,7 @@ QUERIES = {
 }
 IMPORTS = """from collections.abc import Mapping, Sequence
 from datetime import date, datetime, timedelta
-from typing import Any, Literal, NotRequired, TypeAlias, TypedDict"""
+from typing import Any, Literal, NotRequired, TypedDict"""
 SCALARS = {"string": "str", "integer": "int", "number": "float", "boolean": "bool", "null": "None"}
 
 
@@ -116,7 +116,7 @@ def docstring(schema: Schema, indent: str) -> Iterator[str]:
 
 def definition(name: str, schema: Schema, is_request: bool) -> Iterator[str]:
     if "properties" not in schema:
-        yield f"{name}: TypeAlias = {annotation(schema, is_request)}"
+        yield f"type {name} = {annotation(schema, is_request)}"
         yield from docstring(schema, "")
         return
     fields = {}

@@ -390,7 +390,7 @@ fn gauges_and_histograms_show_what_they_were_given() {
                 "xcron_build_info{{version=\"{}\",commit=\"{}\",tzdata=\"{}\"}}",
                 env!("CARGO_PKG_VERSION"),
                 xcron_runtime::version::commit().unwrap_or_default(),
-                xcron_runtime::version::tzdata().expect("it is bundled")
+                xcron_runtime::version::tzdata()
             ),
             "1",
         ),

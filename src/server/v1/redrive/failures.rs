@@ -36,7 +36,7 @@ impl FailurePosition {
         let outcome = &failure.outcome;
         let rank = match failure.range_ms {
             Some(_) => format!("{:020}", outcome.fire.due_ms),
-            None => outcome.fire.trigger.period().map(PeriodRun::label).unwrap_or_default(),
+            None => outcome.fire.trigger.period().map_or_default(PeriodRun::label),
         };
         Self {
             time_and_task: DueCursor {

@@ -99,10 +99,10 @@ fn expect_same(kv: &dyn ReadKv, model: &Model) {
         let wanted: Vec<Row> = (rows.take(limit))
             .map(|((_, key), value)| (key.clone().into(), value.clone().into()))
             .collect();
-        assert!(kv.scan(table, &[from], &[to], limit).expect("readable") == wanted);
+        assert_eq!(kv.scan(table, &[from], &[to], limit).expect("readable"), wanted);
         for key in (from..to.min(12)).flat_map(|last| [vec![last], [vec![1; 16], vec![last]].concat()]) {
             let found = kv.get(table, &key).expect("readable");
-            assert!(found.as_deref() == model.get(&(table, key)).map(Vec::as_slice));
+            assert_eq!(found.as_deref(), model.get(&(table, key)).map(Vec::as_slice));
         }
     }
 }

@@ -115,7 +115,7 @@ async fn a_row_as_large_as_a_full_directory_is_installed() {
     from.put(&[(Table::State, key(Table::State, GROUP, b"directory"), row)], 9);
     let snapshot = send(&chunks_of(&from, 9), &to).expect("complete");
     to.store().install(&snapshot, &threads()).await.expect("installs");
-    assert!(to.rows() == from.rows());
+    assert_eq!(to.rows(), from.rows());
 }
 
 #[tokio::test]
@@ -299,7 +299,7 @@ impl Kv for FailingKv {
         use std::sync::atomic::Ordering;
         let left = self
             .left
-            .fetch_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
+            .try_update(Ordering::SeqCst, Ordering::SeqCst, |left| left.checked_sub(1));
         if left.is_err() {
             return Err(crate::store::KvError::Disk {
                 path: "gone".into(),
@@ -321,7 +321,7 @@ impl Kv for FailingKv {
         use std::sync::atomic::Ordering::SeqCst;
         usize::from(
             self.behind
-                .fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1))
+                .try_update(SeqCst, SeqCst, |left| left.checked_sub(1))
                 .is_ok(),
         )
     }

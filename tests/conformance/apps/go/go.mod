@@ -1,13 +1,13 @@
 module conformance
 
-go 1.26.0
+go 1.27.0
 
 require (
 	github.com/gin-gonic/gin v1.13.0
 	github.com/go-sql-driver/mysql v1.11.0
 	github.com/jackc/pgx/v5 v5.14.1
-	github.com/mattn/go-sqlite3 v1.14.55
-	gorm.io/driver/mysql v1.6.0
+	github.com/mattn/go-sqlite3 v1.14.58
+	gorm.io/driver/mysql v1.6.1
 	gorm.io/driver/postgres v1.6.3
 	gorm.io/driver/sqlite v1.6.0
 	gorm.io/gorm v1.31.2

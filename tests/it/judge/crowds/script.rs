@@ -47,7 +47,7 @@ impl Wave {
 
     /// The task is due a minute before `tick`, so that all teams share the stops of the clock.
     pub fn task(self, tick: usize, id: &str, origin: &str) -> Value {
-        let due = (time_of(tick) - SignedDuration::from_mins(1)).to_zoned(TimeZone::UTC);
+        let due = (time_of(tick) - SignedDuration::from_mins(1)).to_zoned_datetime(TimeZone::UTC);
         let attempts = if self.is_retried { 2 } else { 1 };
         let mut task = json!({
             "id": id,

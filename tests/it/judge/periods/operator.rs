@@ -138,7 +138,8 @@ impl Operator {
                 .filter(|_| ["cancel-run", "resume"].contains(&action))
                 .map_or((action, task), |task| ("cancel-run", task));
             let action = if self.deleted.contains(&task) { "edit" } else { action };
-            let date = FIRST.max(now.to_zoned(TimeZone::UTC).date() + self.random.random_range(-4_i32..3).days());
+            let date =
+                FIRST.max(now.to_zoned_datetime(TimeZone::UTC).date() + self.random.random_range(-4_i32..3).days());
             if action == "holiday" {
                 self.books.lock().note_calendar_change(date.min(LAST), now);
             }

@@ -29,7 +29,7 @@ impl<V: View> Batch<'_, V> {
         let last_attempt = self.detail(key, outcome.fire, outcome.attempts)?;
         let mut excerpt = match source {
             ExcerptSource::Text(text) => text.to_owned(),
-            ExcerptSource::ReceiverResponse => last_attempt.as_ref().map(event::excerpt).unwrap_or_default(),
+            ExcerptSource::ReceiverResponse => last_attempt.as_ref().map_or_default(event::excerpt),
         };
 
         if let Some(period) = outcome.fire.trigger.period() {

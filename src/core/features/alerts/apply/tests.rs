@@ -305,9 +305,9 @@ fn the_stored_bytes_are_frozen() {
         .encode(),
         Collected([(1, number)].into()).encode(),
         full.encode(),
-        postcard::to_stdvec(&alerted).expect("it encodes"),
+        postcard::to_vec(&alerted).expect("it encodes"),
     ];
-    let ops = ops.iter().map(|op| postcard::to_stdvec(op).expect("it encodes"));
+    let ops = ops.iter().map(|op| postcard::to_vec(op).expect("it encodes"));
     let lines: Vec<String> = rows.into_iter().chain(ops).map(|bytes| hex(&bytes) + "\n").collect();
     assert_eq!(lines.concat(), include_str!("tests/golden.txt"));
 }
@@ -316,7 +316,7 @@ fn the_stored_bytes_are_frozen() {
 fn the_bytes_of_sent_messages_are_frozen() {
     let message = full_message(FireId::parse(&"77".repeat(16)).expect("valid"), FireKey::scheduled(6));
     // The test above has the bytes of a message.
-    let inner = hex(&postcard::to_stdvec(&message).expect("it encodes"));
+    let inner = hex(&postcard::to_vec(&message).expect("it encodes"));
     let sent = SentMessages(vec![KeptMessage {
         channel: "c".to_owned(),
         message,

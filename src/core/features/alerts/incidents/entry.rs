@@ -148,7 +148,7 @@ impl NoticeEntry {
     /// Hashes of the incident's subject, and then of the subjects of its parts.
     pub(super) fn subject_hashes(&self) -> Vec<u64> {
         let of_parts = self.parts.iter().map(|part| &part.trouble.subject);
-        let hash = |subject: &Subject| xxh3_64(&postcard::to_stdvec(subject).expect("plain enums encode into memory"));
+        let hash = |subject: &Subject| xxh3_64(&postcard::to_vec(subject).expect("plain enums encode into memory"));
         std::iter::once(&self.subject).chain(of_parts).map(hash).collect()
     }
 

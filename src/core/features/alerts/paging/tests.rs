@@ -123,7 +123,7 @@ fn the_bytes_of_pages_are_frozen() {
         })
         .into();
 
-    let pages = postcard::to_stdvec(&mailbox.pages).expect("it encodes");
+    let pages = postcard::to_vec(&mailbox.pages).expect("it encodes");
     let page = |state: u8| [9, state, 1, 1, 1, 1, b's', 2, b'd', b'\n'];
     assert_eq!(pages, [&[3][..], &page(0), &page(1), &page(2)].concat());
 
@@ -137,7 +137,7 @@ fn the_bytes_of_the_operations_on_pages_are_frozen() {
     let id = mailbox().id;
     let update = IncidentUpdate::new(id.clone(), IncidentLog::default(), None);
     let message = FireId::parse(&"77".repeat(16)).expect("valid");
-    let inner = (postcard::to_stdvec(&update), postcard::to_stdvec(&(&id, message)));
+    let inner = (postcard::to_vec(&update), postcard::to_vec(&(&id, message)));
 
     let update_pages = SharedOp::UpdateIncidentsAndPages {
         update: Box::new(update),
@@ -151,6 +151,6 @@ fn the_bytes_of_the_operations_on_pages_are_frozen() {
     };
     for (op, tag, inner, end) in [(update_pages, 8, inner.0, &[1, 0][..]), (sent, 9, inner.1, &[5][..])] {
         let wanted = [&[tag][..], &inner.expect("it encodes"), end].concat();
-        assert_eq!(postcard::to_stdvec(&op).expect("it encodes"), wanted);
+        assert_eq!(postcard::to_vec(&op).expect("it encodes"), wanted);
     }
 }

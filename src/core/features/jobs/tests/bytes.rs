@@ -11,7 +11,7 @@ const TERMS: JobTerms = JobTerms {
 };
 
 fn check<T: serde::Serialize>(value: &T, parts: &[&[u8]]) {
-    assert_eq!(postcard::to_stdvec(value).expect("it encodes"), parts.concat());
+    assert_eq!(postcard::to_vec(value).expect("it encodes"), parts.concat());
 }
 
 #[test]
@@ -50,7 +50,7 @@ fn the_operations_of_receivers_are_frozen() {
     let Op::Attempted(settle, _) = one_shot(false).settling(ticket, 200) else {
         unreachable!()
     };
-    let of_settle = &postcard::to_stdvec(&settle).expect("it encodes");
+    let of_settle = &postcard::to_vec(&settle).expect("it encodes");
     check(
         &JobOp::Accept {
             settle,

@@ -172,7 +172,7 @@ fn a_second_run_of_a_due_time_does_not_inherit_the_response_of_the_first() {
 
 #[test]
 fn the_bytes_of_an_attempt_with_its_response_are_frozen() {
-    let bytes = |op| postcard::to_stdvec::<Op<'_>>(&op).expect("it encodes");
+    let bytes = |op| postcard::to_vec::<Op<'_>>(&op).expect("it encodes");
     // After its number, the operation has the bytes of the one that it replaces.
     let old = bytes(Op::Settle(settle(1, RETRY)));
     let with = |end: &[u8]| [&[21], &old[1..], end].concat();
@@ -257,7 +257,7 @@ fn the_operations_on_output_are_frozen() {
         at_ms: 5,
         output: "a".to_owned(),
     };
-    let bytes = postcard::to_stdvec(&[TrackingOp::KeepCauses, save]).expect("encodes");
+    let bytes = postcard::to_vec(&[TrackingOp::KeepCauses, save]).expect("encodes");
     assert_eq!(bytes, [&[11, 12][..], &KEY.0, &[100, 0, 0, 5, 1, b'a']].concat());
 }
 
@@ -321,6 +321,6 @@ fn eviction_frees_the_quota_that_an_earlier_release_left_to_an_expired_task() {
 
 #[test]
 fn the_eviction_for_a_namespace_is_frozen() {
-    let bytes = postcard::to_stdvec(&drop_first_output_of_team()).expect("encodes");
+    let bytes = postcard::to_vec(&drop_first_output_of_team()).expect("encodes");
     assert_eq!(bytes, [&[13, 1, b't', 1][..], &KEY.0, &[100, 0, 0, 1]].concat());
 }

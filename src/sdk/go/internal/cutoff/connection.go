@@ -88,8 +88,8 @@ func fieldOf[T any](pointer any) (found T) {
 		return found
 	}
 
-	for index := range value.Elem().NumField() {
-		if field := value.Elem().Field(index); field.Type() == reflect.TypeFor[T]() {
+	for _, field := range value.Elem().Fields() {
+		if field.Type() == reflect.TypeFor[T]() {
 			return *(*T)(field.Addr().UnsafePointer())
 		}
 	}

@@ -4,7 +4,7 @@ import inspect
 from collections.abc import Awaitable, Callable, Coroutine
 from datetime import timedelta
 from functools import wraps
-from typing import Any, Concatenate, ParamSpec, Self, TypeVar
+from typing import Any, Concatenate, Self
 
 from ._bridge import drive, wait, within
 from ._client import AsyncClient, Client
@@ -13,15 +13,11 @@ from ._guards import forbid_commit
 from ._timers import Timer, Timers
 from ._transactions import Adapter, Database
 
-P = ParamSpec("P")
-T = TypeVar("T")
-H = TypeVar("H", bound=Callable[[Any, Timer], Awaitable[object]])
 
-
-def _driven(
+def _driven[**P, T](
     blocking: Callable[Concatenate[Timers, P], T],
-) -> Callable[Concatenate["AsyncTimers", P], Coroutine[Any, Any, T]]:
-    async def method(self: "AsyncTimers", /, *args: P.args, **kwargs: P.kwargs) -> T:
+) -> Callable[Concatenate[AsyncTimers, P], Coroutine[Any, Any, T]]:
+    async def method(self: AsyncTimers, /, *args: P.args, **kwargs: P.kwargs) -> T:
         if args and is_async(args[0]) and hasattr(args[0], "get_bind"):
             # Acquire the session's connection before starting a thread, so that the pool also limits the threads.
             await args[0].connection()  # type: ignore[attr-defined]
@@ -74,7 +70,7 @@ class AsyncTimers:
             process_concurrency=process_concurrency,
         )
 
-    def handler(self, name: str) -> Callable[[H], H]:
+    def handler[H: Callable[[Any, Timer], Awaitable[object]]](self, name: str) -> Callable[[H], H]:
         """Registers `async handler(tx, timer)`, which must write through `tx`, and neither commit nor roll back."""
 
         def register(handler: H) -> H:

@@ -11,11 +11,9 @@ import math
 import threading
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
-from typing import Any, TypeVar
+from typing import Any
 
 from ._deadlines import current_deadline
-
-T = TypeVar("T")
 
 APP_LOOP: contextvars.ContextVar[asyncio.AbstractEventLoop | None] = contextvars.ContextVar("xcron", default=None)
 """The application's event loop, in a worker thread that was started from that loop."""
@@ -60,7 +58,7 @@ async def within(seconds: float, work: Awaitable[object]) -> object:
         return await work
 
 
-async def drive(work: Callable[[], T]) -> T:
+async def drive[T](work: Callable[[], T]) -> T:
     """Runs `work` in a new thread, and awaits whatever that thread passes to `wait`.
 
     A thread pool would be unsafe: calls that wait for a row lock could fill it and starve the lock's holder.

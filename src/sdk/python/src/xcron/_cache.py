@@ -1,15 +1,11 @@
 """A dictionary of limited size, which threads may share."""
 
 import threading
-from typing import Generic, TypeVar
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 ENTRIES_MAX = 1000
 
 
-class Cache(Generic[K, V]):
+class Cache[K, V]:
     """Forgets its oldest entry when it is full."""
 
     def __init__(self) -> None:

@@ -3,14 +3,12 @@
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
-from typing import Any, Generic, Literal, NotRequired, TypeVar, Unpack
+from typing import Any, Literal, NotRequired, Unpack
 from urllib.parse import quote
 
 from . import types as t
 from ._errors import IncompleteListError
 from ._exchange import Call, Effect
-
-T = TypeVar("T")
 
 READ, IDEMPOTENT, UNREPEATABLE = Effect.READ, Effect.IDEMPOTENT, Effect.UNREPEATABLE
 
@@ -26,7 +24,7 @@ class TaskWritten(t.TaskRevision):
 
 
 @dataclass
-class Pages(Generic[T]):
+class Pages[T]:
     """A position in a list. `next` is the request for the next page, or `None` after the last."""
 
     next: Call[dict[str, Any]] | None
@@ -349,7 +347,7 @@ def redrive(*, idempotency_key: str | None = None, **which: Unpack[t.RedriveRequ
     return _on_failures("redrive", which, idempotency_key)
 
 
-def resolve(*, idempotency_key: str | None = None, **which: Unpack["t.ResolveRequest"]) -> Call["t.ResolveResponse"]:
+def resolve(*, idempotency_key: str | None = None, **which: Unpack[t.ResolveRequest]) -> Call[t.ResolveResponse]:
     """Marks failed runs as resolved, with a `note`, without running them again. Selects the runs as `redrive` does."""
     return _on_failures("resolve", which, idempotency_key)
 

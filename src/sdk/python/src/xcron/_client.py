@@ -8,7 +8,7 @@ import ssl
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from dataclasses import replace
 from functools import cached_property
-from typing import Any, Concatenate, Generic, ParamSpec, Self, TypeVar, cast
+from typing import Any, Concatenate, Self, cast
 
 import httpx
 
@@ -21,10 +21,6 @@ from ._pool import TransportPool
 from ._process import PerProcess
 from ._sharing import Sharing
 
-P = ParamSpec("P")
-T = TypeVar("T")
-Transport = TypeVar("Transport")
-
 
 def _describe(method: Callable[..., object], call: Callable[..., object]) -> None:
     """Copies the name, docstring and parameters of `call` to the method that wraps it, for `help()` and mocks."""
@@ -34,16 +30,16 @@ def _describe(method: Callable[..., object], call: Callable[..., object]) -> Non
     vars(method)["__signature__"] = inspect.Signature([own, *inspect.signature(call).parameters.values()])
 
 
-def _method(call: Callable[P, Call[T]]) -> Callable[Concatenate["Client", P], T]:
-    def method(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> T:
+def _method[**P, T](call: Callable[P, Call[T]]) -> Callable[Concatenate[Client, P], T]:
+    def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return send(self._transport, self._settings, call(*args, **kwargs))
 
     _describe(method, call)
     return method
 
 
-def _iterator(call: Callable[P, Pages[T]]) -> Callable[Concatenate["Client", P], Iterator[T]]:
-    def method(self: "Client", /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
+def _iterator[**P, T](call: Callable[P, Pages[T]]) -> Callable[Concatenate[Client, P], Iterator[T]]:
+    def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
         pages = call(*args, **kwargs)
         while pages.next:
             yield from pages.advance(send(self._transport, self._settings, pages.next))
@@ -53,8 +49,8 @@ def _iterator(call: Callable[P, Pages[T]]) -> Callable[Concatenate["Client", P],
     return method
 
 
-def _async_method(call: Callable[P, Call[T]]) -> Callable[Concatenate["AsyncClient", P], Coroutine[Any, Any, T]]:
-    async def method(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> T:
+def _async_method[**P, T](call: Callable[P, Call[T]]) -> Callable[Concatenate[AsyncClient, P], Coroutine[Any, Any, T]]:
+    async def method(self: AsyncClient, /, *args: P.args, **kwargs: P.kwargs) -> T:
         made = call(*args, **kwargs)
         return await (self._order.get().run(made, self._send) if self._is_ordered else self._send(made, None))
 
@@ -62,8 +58,8 @@ def _async_method(call: Callable[P, Call[T]]) -> Callable[Concatenate["AsyncClie
     return method
 
 
-def _async_iterator(call: Callable[P, Pages[T]]) -> Callable[Concatenate["AsyncClient", P], AsyncIterator[T]]:
-    async def method(self: "AsyncClient", /, *args: P.args, **kwargs: P.kwargs) -> AsyncIterator[T]:
+def _async_iterator[**P, T](call: Callable[P, Pages[T]]) -> Callable[Concatenate[AsyncClient, P], AsyncIterator[T]]:
+    async def method(self: AsyncClient, /, *args: P.args, **kwargs: P.kwargs) -> AsyncIterator[T]:
         pages = call(*args, **kwargs)
         while pages.next:
             for item in pages.advance(await send_async(self._transport, self._settings, pages.next)):
@@ -74,7 +70,7 @@ def _async_iterator(call: Callable[P, Pages[T]]) -> Callable[Concatenate["AsyncC
     return method
 
 
-class _BaseClient(Generic[Transport]):
+class _BaseClient[Transport]:
     def __init__(
         self,
         api: str | Sequence[str] | None = None,
@@ -90,7 +86,7 @@ class _BaseClient(Generic[Transport]):
         """`api` is the URL of one node or several. `timeout` is in seconds, for each attempt.
 
         - `retries` is the number of further attempts after every node has been tried once.
-        - `ca_file` has additional certificates to trust. Python 3.13 requires `keyUsage` in a CA.
+        - `ca_file` has additional certificates to trust. Python requires `keyUsage` in a CA.
         - `transport` is an httpx transport, for a proxy or a mock. The client closes it.
 
         The defaults come from XCRON_API, XCRON_TOKEN, XCRON_NAMESPACE and XCRON_CA_FILE.
@@ -230,7 +226,7 @@ class AsyncClient(_BaseClient[httpx.AsyncBaseTransport]):
         namespace = self._settings.namespace
         return PerProcess(lambda: WriteOrder(namespace))
 
-    async def _send(self, call: Call[T], earlier: Earlier) -> T:
+    async def _send[T](self, call: Call[T], earlier: Earlier) -> T:
         # A write that must wait for an earlier write to its task is never batched, so that it delays no other call.
         if self._sharing and not earlier:
             return cast(T, await self._sharing.get().send(call))

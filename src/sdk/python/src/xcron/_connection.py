@@ -4,15 +4,15 @@ import inspect
 import itertools
 import re
 from contextlib import closing
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal
 
 from ._bridge import is_driven, wait
 from ._deadlines import CALLER_SECS, Deadline, current_deadline
 from ._errors import XcronError
 from ._sockets import DriverSocket
 
-Dialect: TypeAlias = Literal["postgresql", "mysql", "sqlite"]
-Row: TypeAlias = tuple[Any, ...]
+type Dialect = Literal["postgresql", "mysql", "sqlite"]
+type Row = tuple[Any, ...]
 
 # Maps a driver's module name, or SQLAlchemy's name for a database, to the SQL dialect.
 _DIALECTS: dict[str, Dialect] = {

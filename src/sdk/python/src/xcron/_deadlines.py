@@ -29,7 +29,7 @@ TICK_SECS = 0.5
 _thread = threading.local()
 
 
-def current_deadline() -> "Deadline | None":
+def current_deadline() -> Deadline | None:
     """Returns the deadline of the SDK's database work in this thread. A running handler has none."""
     return getattr(_thread, "deadline", None)
 

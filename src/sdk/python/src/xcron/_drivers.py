@@ -10,15 +10,13 @@ import ssl
 import time
 from collections.abc import Callable, Sequence
 from contextlib import aclosing, closing
-from typing import Any, TypeVar
+from typing import Any
 
 import httpx
 
 from ._errors import XcronError
 from ._exchange import Call, Exchange, FailedAttempt, Settings, StillWaitingError
 from ._process import PerProcess
-
-T = TypeVar("T")
 
 _FAILURES = (XcronError, httpx.RequestError, TimeoutError)
 
@@ -33,7 +31,7 @@ def tls_context(urls: Sequence[str], ca_file: str | os.PathLike[str] | None = No
     return context
 
 
-def per_process(own: T | None, default: Callable[[], T]) -> PerProcess[T]:
+def per_process[T](own: T | None, default: Callable[[], T]) -> PerProcess[T]:
     """Gives each process its own connections, using the user's transport `own` or else `default()`.
 
     After a fork, processes that shared a connection would read each other's responses.
@@ -49,7 +47,7 @@ def per_process(own: T | None, default: Callable[[], T]) -> PerProcess[T]:
     return PerProcess(make)
 
 
-def send(transport: httpx.BaseTransport, settings: Settings, call: Call[T]) -> T:
+def send[T](transport: httpx.BaseTransport, settings: Settings, call: Call[T]) -> T:
     exchange = Exchange(settings, call)
     while True:
         deadline = time.monotonic() + settings.timeout
@@ -66,14 +64,14 @@ def send(transport: httpx.BaseTransport, settings: Settings, call: Call[T]) -> T
         time.sleep(pause)
 
 
-async def attempt_async(transport: httpx.AsyncBaseTransport, exchange: Exchange[T], seconds: float) -> T:
+async def attempt_async[T](transport: httpx.AsyncBaseTransport, exchange: Exchange[T], seconds: float) -> T:
     async with asyncio.timeout(seconds), aclosing(await transport.handle_async_request(exchange.request())) as response:
         async for chunk in response.aiter_bytes():
             exchange.receive(chunk)
     return exchange.result(response)
 
 
-async def send_async(
+async def send_async[T](
     transport: httpx.AsyncBaseTransport,
     settings: Settings,
     call: Call[T],

@@ -8,7 +8,7 @@ import uuid
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import date, timedelta
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import httpx
 
@@ -22,8 +22,6 @@ from ._errors import (
     XcronError,
 )
 from ._generated.routes import UNSCOPED
-
-T = TypeVar("T")
 
 # The initial and maximum delay between retries, in seconds. A leader election takes about a second.
 BACKOFF = (0.2, 2.0)
@@ -46,7 +44,7 @@ class Effect(enum.Enum):
 
 
 @dataclass(frozen=True)
-class Call(Generic[T]):
+class Call[T]:
     """A request without its endpoint, whose result is a `T`."""
 
     method: str
@@ -184,7 +182,7 @@ def classify(error: XcronError) -> tuple[bool, bool, bool]:
             return True, True, True
 
 
-class Exchange(Generic[T]):
+class Exchange[T]:
     """The state of one call across its attempts.
 
     The I/O code sends `request()`, passes the response's body to `receive()`, and returns `result()`. After an error,

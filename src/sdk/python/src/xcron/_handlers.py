@@ -6,11 +6,10 @@ import json
 from collections.abc import Awaitable, Callable, Mapping
 from concurrent import futures
 from dataclasses import dataclass, field
-from typing import TypeAlias
 
 from ._errors import XcronError
 
-Loop: TypeAlias = asyncio.AbstractEventLoop | None
+type Loop = asyncio.AbstractEventLoop | None
 
 
 @dataclass(frozen=True)

@@ -6,12 +6,10 @@ Concurrent requests can otherwise overtake each other, so that a delete finds no
 import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import unquote
 
 from ._exchange import Call, Effect, encode
-
-T = TypeVar("T")
 
 # A future that is done once certain writes have ended, or None if there is nothing to wait for.
 Earlier = asyncio.Future[Any] | None
@@ -36,7 +34,7 @@ class WriteOrder:
         # An entry is removed when the task has no write in progress.
         self._last_writes: dict[_Key, _LastWrite] = {}
 
-    async def run(self, call: Call[T], send: Callable[[Call[T], Earlier], Awaitable[T]]) -> T:
+    async def run[T](self, call: Call[T], send: Callable[[Call[T], Earlier], Awaitable[T]]) -> T:
         """Calls `send` immediately, with the earlier writes that it must wait for before it sends anything.
 
         Leaving the wait to `send` lets the call's own timeout end it.

@@ -2,12 +2,9 @@
 
 import os
 from collections.abc import Callable
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
-class PerProcess(Generic[T]):
+class PerProcess[T]:
     """A value that is created again in each process.
 
     Forks are detected by pid, because uWSGI forks without calling Python's fork hooks.

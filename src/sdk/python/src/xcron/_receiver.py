@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping, Sequence
 from concurrent import futures
 from dataclasses import replace
 from datetime import timedelta
-from typing import Final, Self, TypeAlias
+from typing import Final, Self
 
 import httpx
 
@@ -48,8 +48,8 @@ STOP_SECS_MAX = 5.0
 # gunicorn and Kubernetes allow.
 GRACE_SECS = 10.0
 
-Handler: TypeAlias = Callable[[Run], object]
-JobHandler: TypeAlias = Callable[[Job], object]
+type Handler = Callable[[Run], object]
+type JobHandler = Callable[[Job], object]
 
 
 class Unsigned(enum.Enum):
@@ -95,7 +95,7 @@ def _work(handler: JobHandler, job: Job, loop: Loop) -> ReportRequest:
             return failure_report("returned after it was cancelled")
         if isinstance(output, str):
             return {"status": "succeeded", "output": output}
-    except (JobCancelledError, asyncio.CancelledError, futures.CancelledError):
+    except JobCancelledError, asyncio.CancelledError, futures.CancelledError:
         return failure_report("cancelled")
     except BaseException as error:  # Even `sys.exit()` must be reported.
         log.exception("run %s of task %s failed", job.id, job.task)

@@ -61,7 +61,7 @@ class Rows:
         self.table = table
         self._columns = ", ".join(table.columns)
 
-    def in_table(self, table: Table) -> "Rows":
+    def in_table(self, table: Table) -> Rows:
         """Returns access to another table within the same transaction."""
         return Rows(self.connection, table)
 

@@ -8,7 +8,6 @@ import time
 from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
-from typing import TypeVar
 
 from ._errors import DatabaseSetupError
 from ._sql import RUNS, Rows
@@ -18,7 +17,6 @@ from ._transactions import Transactions
 
 log = logging.getLogger("xcron")
 
-T = TypeVar("T")
 
 # A second connection may have to wait for the caller's own, so the caller waits only this long for it.
 WAIT_SECS_MAX = 1.0
@@ -27,7 +25,7 @@ FAILURE_SECS = 60
 SHARD_REMEDY = "Give each shard or tenant database its own Timers, with its own URL"
 
 
-def _start_outside(work: Callable[[], T]) -> Future[T]:
+def _start_outside[T](work: Callable[[], T]) -> Future[T]:
     """Runs `work` in a new thread with an empty context, which has no current tenant, just like a callback."""
     future: Future[T] = Future()
 

@@ -2,13 +2,11 @@
 
 import threading
 from collections import OrderedDict
-from typing import Literal, Protocol, TypeAlias, TypeVar
+from typing import Literal, Protocol
 
 from ._run import Run
 
-K = TypeVar("K")
-
-Claim: TypeAlias = Literal["done", "stale", "running", "new"]
+type Claim = Literal["done", "stale", "running", "new"]
 
 
 class Store(Protocol):
@@ -68,7 +66,7 @@ class MemoryStore:
             if succeeded:
                 self._remember(self._done, run.id, 0)
 
-    def _remember(self, entries: OrderedDict[K, int], key: K, value: int) -> None:
+    def _remember[K](self, entries: OrderedDict[K, int], key: K, value: int) -> None:
         entries[key] = value
         entries.move_to_end(key)
         if len(entries) > self._capacity:

@@ -64,7 +64,7 @@ class Creation(NamedTuple):
     is_new: bool
 
     @classmethod
-    def of(cls, result: BatchResult) -> "Creation":
+    def of(cls, result: BatchResult) -> Creation:
         problem = result.get("problem")
         return cls(None if problem and problem["code"] == "id_taken" else problem, result["status"] == 201)
 

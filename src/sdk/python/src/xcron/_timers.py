@@ -11,7 +11,7 @@ from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from functools import partial
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 from ._admission import Slots
 from ._bridge import wait
@@ -46,9 +46,6 @@ class Timer:
 
     key: str
     body: Any
-
-
-H = TypeVar("H", bound=Callable[[Any, Timer], object])
 
 
 @dataclass
@@ -150,7 +147,7 @@ class Timers:
             # Timers work without this table, and `reconcile` warns if it is missing.
             log.info("the table %s was not created: %s", RUNS.name, error)
 
-    def handler(self, name: str) -> Callable[[H], H]:
+    def handler[H: Callable[[Any, Timer], object]](self, name: str) -> Callable[[H], H]:
         """Registers `handler(tx, timer)`, which must write through `tx`, and neither commit nor roll back.
 
         Django's ORM and Flask's `db.session` use the same transaction. Do not open another session or application

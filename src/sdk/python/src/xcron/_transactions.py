@@ -16,7 +16,7 @@ from contextlib import (
 )
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, TypeAlias, TypeVar, cast
+from typing import Any, cast
 
 from ._bridge import APP_LOOP, drive, is_driven, wait
 from ._connection import LOCK_TIMEOUT, SERIALIZATION_FAILURE, Connection, error_codes
@@ -26,8 +26,7 @@ from ._handlers import Loop, resolve
 from ._sockets import DriverSocket
 from ._sql import Rows, Table
 
-T = TypeVar("T")
-Database: TypeAlias = Callable[[], Any]
+type Database = Callable[[], Any]
 """Returns a new DB-API connection, or a context manager of a transaction, as SQLAlchemy's `engine.begin` does."""
 
 RETRIES_MAX = 5
@@ -102,7 +101,7 @@ class Transactions:
             )
         return rows
 
-    def run(
+    def run[T](
         self, work: Callable[[Any, Rows], T], *, is_callback: bool = False, on_expiry: Callable[[], None] = lambda: None
     ) -> T:
         """Calls `work(tx, rows)` in a new transaction, and commits unless it raises.
@@ -131,7 +130,7 @@ class Transactions:
             )
         return cast(T, resolve(drive(run), loop))
 
-    def run_internal(self, work: Callable[[Rows], T]) -> T:
+    def run_internal[T](self, work: Callable[[Rows], T]) -> T:
         """Like `run`, for the SDK's own work on this table, which is retried after a serialization failure."""
 
         def run(_: object, rows: Rows) -> T:

@@ -4,7 +4,6 @@ import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from contextlib import AbstractAsyncContextManager, asynccontextmanager
 from functools import partial
-from typing import TypeAlias, TypeVar
 
 from starlette.requests import Request
 from starlette.responses import Response
@@ -14,8 +13,7 @@ from ._receiver import BODY_BYTES_MAX, GRACE_SECS, Handler, JobHandler, Receiver
 
 __all__ = ["callback", "lifespan", "long_job"]
 
-H = TypeVar("H", bound=Callable[..., object])
-Endpoint: TypeAlias = Callable[[Request], Awaitable[Response]]
+type Endpoint = Callable[[Request], Awaitable[Response]]
 
 
 def callback(receiver: Receiver, *, test_calls: bool = False) -> Callable[[Handler], Endpoint]:
@@ -49,7 +47,9 @@ def lifespan(receiver: Receiver, grace: float = GRACE_SECS) -> Callable[[object]
     return run
 
 
-def _endpoint(handle: Callable[[H, Mapping[str, str], bytes], Awaitable[_handlers.Response]], handler: H) -> Endpoint:
+def _endpoint[H: Callable[..., object]](
+    handle: Callable[[H, Mapping[str, str], bytes], Awaitable[_handlers.Response]], handler: H
+) -> Endpoint:
     async def endpoint(request: Request) -> Response:
         body = bytearray()
         async for chunk in request.stream():

@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial, wraps
-from typing import Any, TypeAlias
+from typing import Any
 
 from flask import Flask, Response, current_app, request
 
@@ -17,7 +17,7 @@ from ._transactions import Adapter, Database
 
 __all__ = ["callback", "database", "long_job"]
 
-View: TypeAlias = Callable[..., Response]
+type View = Callable[..., Response]
 
 
 def callback(receiver: Receiver, *, test_calls: bool = False) -> Callable[[Handler], View]:

@@ -49,7 +49,7 @@ fn prepared() -> tempfile::TempDir {
 #[track_caller]
 fn expect_refused(state: &Path, named: &Path, whole_bytes_max: u64) {
     let refused = open::open(state, open::StoreMemory::of_cache(1 << 20), 100, whole_bytes_max).err();
-    let text = refused.map(|error| error.to_string()).unwrap_or_default();
+    let text = refused.map_or_default(|error| error.to_string());
     let is_clear = text.contains(&named.display().to_string()) && text.contains("--rejoin");
     assert!(is_clear, "{}: {text:?}", named.display());
 }
@@ -109,7 +109,7 @@ fn a_file_that_is_missing_cut_or_longer_is_refused_and_nothing_is_changed() {
     fs::rename(&meta, &aside).expect("it is there");
     expect_refused(state, &meta, 0);
     fs::rename(&aside, &meta).expect("it is there");
-    assert!(files(state) == before);
+    assert_eq!(files(state), before);
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn an_old_directory_that_was_copied_over_a_newer_one_is_refused() {
     }
     let mixed = files(state);
     expect_refused(state, Path::new("current"), 0);
-    assert!(files(state) == mixed);
+    assert_eq!(files(state), mixed);
 }
 
 #[test]

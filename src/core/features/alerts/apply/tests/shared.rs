@@ -156,8 +156,6 @@ fn the_stored_bytes_are_frozen() {
         RunsOp::DropOutput(vec![(key("t"), attempt)]),
         KeptOutput::row("n", key("t"), attempt),
     );
-    assert_eq!(
-        hex(&TaskKey::of(&postcard::to_extend(&rest, bytes).expect("it encodes")).0),
-        "f8e3833950783e32ae33b6cedf9c9409"
-    );
+    postcard::to_extend(&rest, &mut bytes).expect("it encodes");
+    assert_eq!(hex(&TaskKey::of(&bytes).0), "f8e3833950783e32ae33b6cedf9c9409");
 }

@@ -139,7 +139,7 @@ fn the_bytes_of_channels_and_rules_are_frozen() {
         b"\x0a\x03n/c".to_vec(),
     ];
     for (edit, bytes) in edits.iter().zip(frozen) {
-        assert_eq!(postcard::to_stdvec(edit).expect("it encodes"), bytes);
+        assert_eq!(postcard::to_vec(edit).expect("it encodes"), bytes);
     }
     let stored = [&[1, 2, 2, 9, 48, 1], channel, &[10, 32, 1], rule, &[2]].concat();
     assert_eq!(encode_directory(&after(&edits[..2])), stored);

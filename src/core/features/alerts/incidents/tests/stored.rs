@@ -62,7 +62,7 @@ fn the_bytes_of_an_update_are_frozen() {
     let log = [&[5][..], &[0; 10], &[6, 7, 1]].concat();
     let incident = [1, 1, b't', 0, 0, 1, 1, 0, 2, 2, 1, 3, 0, 4, 1, 1, b's', 0, 0, 1, 0];
     let bytes = [&mailbox[..], &log, &incident, &[1, 1, b'x', 8]].concat();
-    let encode = |op| postcard::to_stdvec(&op).expect("it encodes");
+    let encode = |op| postcard::to_vec(&op).expect("it encodes");
     assert_eq!(encode(SharedOp::UpdateIncidents(Box::new(update.clone()))), bytes);
     assert_eq!(
         encode(SharedOp::UpdateTeamIncidents(Box::new(update))),

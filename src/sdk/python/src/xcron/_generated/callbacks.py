@@ -1,5 +1,5 @@
 # Generated from xcron's OpenAPI document. To renew it: scripts/renew.sh
-from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
+from typing import Any, Literal, NotRequired, TypedDict
 
 from .tasks import (
     RunState,
@@ -59,7 +59,7 @@ class OutputUpdate(TypedDict):
     """The end of the job's output, of which the last 16 KiB are kept. Replaces the previous update."""
 
 
-ReportStatus: TypeAlias = Literal["running", "succeeded", "failed"]
+type ReportStatus = Literal["running", "succeeded", "failed"]
 """`running`: a heartbeat. `succeeded` and `failed`: the outcome of the job."""
 
 

@@ -1,7 +1,7 @@
 # Generated from xcron's OpenAPI document. To renew it: scripts/renew.sh
 from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
-from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
+from typing import Any, Literal, NotRequired, TypedDict
 
 from .schedules import (
     Dialect,
@@ -33,7 +33,7 @@ class BatchingPatch(TypedDict):
     """The most runs in one request, from 1 to 1,000. Default: 1,000."""
 
 
-Capture: TypeAlias = Literal["failures", "always", "never"]
+type Capture = Literal["failures", "always", "never"]
 """Which attempts keep their response or error: those that failed, all, or none."""
 
 
@@ -50,7 +50,7 @@ class Completion(TypedDict):
     """How long the job may run before it fails with `job_timeout`: from `1s` to `7d`."""
 
 
-Method: TypeAlias = Literal["POST", "PUT", "PATCH", "DELETE", "GET", "HEAD"]
+type Method = Literal["POST", "PUT", "PATCH", "DELETE", "GET", "HEAD"]
 """The HTTP method of a callback."""
 SuccessIf = TypedDict("SuccessIf", {"in": Sequence[Any], "pointer": str | None})
 """A condition on the JSON body of a response."""
@@ -73,7 +73,7 @@ SuccessIfPatch = TypedDict(
     "SuccessIfPatch", {"in": NotRequired[Sequence[Any] | None], "pointer": NotRequired[str | None]}
 )
 """A merge patch of `callback.success_if`."""
-Delivery: TypeAlias = Literal["at_least_once", "at_most_once"]
+type Delivery = Literal["at_least_once", "at_most_once"]
 """The delivery guarantee: whether a callback may be sent more than once."""
 History = TypedDict("History", {"for": NotRequired[str | timedelta | None], "max_fires": NotRequired[int | None]})
 """How much run history a task keeps."""
@@ -90,7 +90,7 @@ class Needs(TypedDict):
     """The ids of 1 to 8 tasks of this namespace that have `period`."""
 
 
-Overlap: TypeAlias = Literal["allow", "skip", "queue_one"]
+type Overlap = Literal["allow", "skip", "queue_one"]
 """How to handle a run that is due while the previous one is unfinished."""
 
 
@@ -114,7 +114,7 @@ class Retry(TypedDict):
     combined with `max_attempts`. Default: `false`."""
 
 
-RetryPreset: TypeAlias = Literal["none", "quick", "patient", "persistent"]
+type RetryPreset = Literal["none", "quick", "patient", "persistent"]
 """A built-in retry policy."""
 HistoryPatch = TypedDict(
     "HistoryPatch", {"for": NotRequired[str | timedelta | None], "max_fires": NotRequired[int | None]}
@@ -174,7 +174,7 @@ class ExportedLedger(TypedDict):
     """If the task's next run was rescheduled: the new time, and the due time that it replaces."""
 
 
-MisfirePolicy: TypeAlias = Literal["latest", "skip", "all"]
+type MisfirePolicy = Literal["latest", "skip", "all"]
 """Which missed runs of a recurring task still start."""
 
 
@@ -200,9 +200,9 @@ class Progress(TypedDict):
     """The number of runs that already count towards `max_runs`."""
 
 
-NotifyOn: TypeAlias = Literal["delivered", "failed", "skipped"]
+type NotifyOn = Literal["delivered", "failed", "skipped"]
 """A verdict that `on_result` can be notified of. A cancelled run has no notification."""
-PeriodUnit: TypeAlias = Literal["day", "business_day", "week", "month", "hour"]
+type PeriodUnit = Literal["day", "business_day", "week", "month", "hour"]
 """The length of a period."""
 
 
@@ -582,5 +582,5 @@ class DefinitionPatch(TypedDict):
     """When the task runs."""
 
 
-BatchItem: TypeAlias = NewTask | DeleteTask
+type BatchItem = NewTask | DeleteTask
 """An item of a batch: a task to create, or one to delete."""

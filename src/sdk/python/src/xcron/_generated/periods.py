@@ -1,8 +1,8 @@
 # Generated from xcron's OpenAPI document. To renew it: scripts/renew.sh
 from collections.abc import Sequence
-from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
+from typing import Any, Literal, NotRequired, TypedDict
 
-PeriodState: TypeAlias = Literal["waiting", "running", "failed", "missed", "succeeded", "resolved"]
+type PeriodState = Literal["waiting", "running", "failed", "missed", "succeeded", "resolved"]
 """The state of a period. `waiting` and `running` are in progress. `failed` and `missed` are open, and need
 attention. `succeeded` and `resolved` are closed."""
 

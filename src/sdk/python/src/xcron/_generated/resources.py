@@ -1,7 +1,7 @@
 # Generated from xcron's OpenAPI document. To renew it: scripts/renew.sh
 from collections.abc import Mapping, Sequence
 from datetime import date, datetime, timedelta
-from typing import Literal, NotRequired, TypeAlias, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 
 class AlertMatch(TypedDict):
@@ -44,9 +44,7 @@ class ChannelFailure(TypedDict):
     """When the first of the consecutive failures happened."""
 
 
-ChannelKind: TypeAlias = Literal[
-    "slack", "dingtalk", "feishu", "wecom", "webhook", "email", "pagerduty", "teams", "discord"
-]
+type ChannelKind = Literal["slack", "dingtalk", "feishu", "wecom", "webhook", "email", "pagerduty", "teams", "discord"]
 """The service that a channel sends to."""
 
 
@@ -131,7 +129,7 @@ class Removed(TypedDict):
     leader. Omitted if there are none."""
 
 
-RunChangeKind: TypeAlias = Literal["moved", "added", "removed", "kept"]
+type RunChangeKind = Literal["moved", "added", "removed", "kept"]
 """How a calendar change affects a run: `moved`, `added`, `removed` or `kept`. A `kept` run would have moved into
 the past, so it keeps its time."""
 

@@ -1,7 +1,7 @@
 # Generated from xcron's OpenAPI document. To renew it: scripts/renew.sh
 from collections.abc import Sequence
 from datetime import datetime
-from typing import Literal, NotRequired, TypeAlias, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 from .tasks import (
     FailureResolution,
@@ -37,13 +37,13 @@ class AttemptResponse(TypedDict):
     """Whether the body was longer than what is kept. Nothing is kept of a compressed body."""
 
 
-ReportedStatus: TypeAlias = Literal["running", "succeeded", "failed"]
+type ReportedStatus = Literal["running", "succeeded", "failed"]
 """The state that a long job has reported."""
-OmissionCause: TypeAlias = Literal["in_doubt", "paused", "parent", "too_old", "before_since", "grace"]
+type OmissionCause = Literal["in_doubt", "paused", "parent", "too_old", "before_since", "grace"]
 """Why a retry has left an unfinished run as it is."""
-FailedVerdict: TypeAlias = Literal["failed"]
+type FailedVerdict = Literal["failed"]
 """The only verdict that can be listed across tasks."""
-RunStatus: TypeAlias = Literal["running", "retrying", "finished"]
+type RunStatus = Literal["running", "retrying", "finished"]
 """`running`: a long job that has not reported its result. `retrying`: waiting for its next attempt. `finished`:
 it has a verdict."""
 

@@ -1,11 +1,11 @@
 # Generated from xcron's OpenAPI document. To renew it: scripts/renew.sh
 from collections.abc import Sequence
 from datetime import datetime, timedelta
-from typing import Literal, NotRequired, TypeAlias, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
-OnHoliday: TypeAlias = Literal["skip", "next", "previous"]
+type OnHoliday = Literal["skip", "next", "previous"]
 """How to handle a run whose date is not a business day."""
-Dialect: TypeAlias = Literal["linux", "quartz", "spring", "aws"]
+type Dialect = Literal["linux", "quartz", "spring", "aws"]
 """The scheduler whose syntax a cron expression follows."""
 Exclusion = TypedDict(
     "Exclusion",

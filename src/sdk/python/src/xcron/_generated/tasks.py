@@ -1,7 +1,7 @@
 # Generated from xcron's OpenAPI document. To renew it: scripts/renew.sh
 from collections.abc import Sequence
 from datetime import date, datetime, timedelta
-from typing import Any, Literal, NotRequired, TypeAlias, TypedDict
+from typing import Any, Literal, NotRequired, TypedDict
 
 from .definitions import (
     Callback,
@@ -46,11 +46,11 @@ class BackfillResponse(TypedDict):
     """The task's revision."""
 
 
-Fired: TypeAlias = Literal["no", "yes", "maybe"]
+type Fired = Literal["no", "yes", "maybe"]
 """Whether a deleted task's callback was sent. Refers to the latest run that was due, or to the next run if none
 was. `no`: no request was sent, and none ever will be. `yes`: a response was recorded, whatever its status.
 `maybe`: a request may have been sent, and may still arrive."""
-Health: TypeAlias = Literal["scheduled", "running", "retrying", "failing", "paused", "succeeded", "failed", "skipped"]
+type Health = Literal["scheduled", "running", "retrying", "failing", "paused", "succeeded", "failed", "skipped"]
 """How a task is doing. A pending task has the first that applies of `running` (a long job), `paused`, `failing`
 (it is recurring and its last finished run failed), `retrying` and `scheduled`. A finished task is
 `succeeded`, `failed` or `skipped`, by its last run."""
@@ -63,7 +63,7 @@ class CancelRunRequest(TypedDict):
     """The `webhook-id` of the run. By default, every run that is running or waiting for a retry is cancelled."""
 
 
-Certainty: TypeAlias = Literal["not_done", "unknown"]
+type Certainty = Literal["not_done", "unknown"]
 """Whether a failed request may have had an effect.  - `not_done`: The request had no effect. - `unknown`: The
 request may have had an effect."""
 
@@ -79,7 +79,7 @@ class ClaimedRun(TypedDict):
     """The run's number, as in its `xcron-run` header."""
 
 
-TextLanguage: TypeAlias = Literal["en", "zh"]
+type TextLanguage = Literal["en", "zh"]
 """The language of an explanation: `en` or `zh`."""
 
 
@@ -94,7 +94,7 @@ class RenderedRequest(TypedDict):
     """The URL."""
 
 
-ResolvedBy: TypeAlias = Literal["redrive", "backfill", "later_run", "late_success", "person"]
+type ResolvedBy = Literal["redrive", "backfill", "later_run", "late_success", "person"]
 """The way in which an open failure was closed."""
 FieldChange = TypedDict("FieldChange", {"field": str, "from": NotRequired[Any], "to": NotRequired[Any]})
 """One value that a write would change."""
@@ -111,7 +111,7 @@ class FieldError(TypedDict):
     """The field, as a JSON pointer such as `/callback/url`."""
 
 
-KindFilter: TypeAlias = Literal["periodic", "one_shot"]
+type KindFilter = Literal["periodic", "one_shot"]
 """The kind of schedule that a listed task must have."""
 
 
@@ -137,7 +137,7 @@ class LedgerEffect(TypedDict):
     """The past periods that will run, at the next due time or as soon as nothing blocks them."""
 
 
-ListOrder: TypeAlias = Literal["id", "due", "created", "name"]
+type ListOrder = Literal["id", "due", "created", "name"]
 """`id`: a stable but arbitrary order. `due`: by the next run, without paused and finished tasks. `created`:
 oldest first. `name`: alphabetical, by the name or else the id."""
 
@@ -151,7 +151,7 @@ class MissingGroup(TypedDict):
     """Why the group could not be read."""
 
 
-RunState: TypeAlias = Literal[
+type RunState = Literal[
     "running",
     "retrying",
     "stopping",
@@ -167,9 +167,9 @@ RunState: TypeAlias = Literal[
 """What has become of a run. `repaired`: it failed, and a retry or another run did its work. `resolved`: a person
 closed it. `closed`: it is one of these two, and its task no longer remembers which. `stopping`: its job has
 not confirmed that it stopped. `in_doubt`: it may have done some or all of its work."""
-Trigger: TypeAlias = Literal["schedule", "manual", "backfill", "redrive", "result"]
+type Trigger = Literal["schedule", "manual", "backfill", "redrive", "result"]
 """How a run was started."""
-Verdict: TypeAlias = Literal["delivered", "failed", "skipped", "cancelled"]
+type Verdict = Literal["delivered", "failed", "skipped", "cancelled"]
 """The final result of a run."""
 
 
@@ -184,7 +184,7 @@ class Pause(TypedDict):
     """When the task resumes automatically; null if it does not."""
 
 
-RetryAdvice: TypeAlias = Literal["never", "same_request", "after"]
+type RetryAdvice = Literal["never", "same_request", "after"]
 """Whether the same request can succeed.  - `never`: Only a changed request can succeed. - `same_request`: Retry
 now, with the same `Idempotency-Key`. - `after`: Retry after `Retry-After`, or after a backoff."""
 
@@ -230,9 +230,9 @@ class StartedRun(TypedDict):
     """The `webhook-id` of the run's callbacks."""
 
 
-StatusFilter: TypeAlias = Literal["pending", "paused", "finished"]
+type StatusFilter = Literal["pending", "paused", "finished"]
 """The status that a listed task must have."""
-TaskStatus: TypeAlias = Literal["pending", "finished"]
+type TaskStatus = Literal["pending", "finished"]
 """`pending`: the task has runs left, or runs in progress. `finished`: every run has an outcome."""
 
 

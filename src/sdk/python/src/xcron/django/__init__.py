@@ -5,7 +5,7 @@ import threading
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from functools import wraps
-from typing import Any, TypeAlias
+from typing import Any
 
 from asgiref.sync import async_to_sync
 from django.db import DEFAULT_DB_ALIAS, connections, transaction
@@ -23,7 +23,7 @@ from .._transactions import Adapter, Database
 
 __all__ = ["callback", "database", "long_job"]
 
-View: TypeAlias = Callable[..., HttpResponse]
+type View = Callable[..., HttpResponse]
 
 
 def callback(receiver: Receiver, *, test_calls: bool = False) -> Callable[[Handler], View]:
