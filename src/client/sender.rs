@@ -413,7 +413,8 @@ pub(crate) async fn within<T>(limit: Option<Duration>, url: &str, work: impl Fut
 }
 
 pub(crate) fn header_value(what: &str, value: &str) -> Result<HeaderValue, String> {
-    HeaderValue::try_from(value).map_err(|_| format!("{what} contains a character that is not allowed in a header"))
+    HeaderValue::from_bytes(value.as_bytes())
+        .map_err(|_| format!("{what} contains a character that is not allowed in a header"))
 }
 
 /// Generates a random 128-bit id, as 32 hexadecimal digits.

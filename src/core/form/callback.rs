@@ -116,7 +116,7 @@ fn read_body(
 }
 
 fn check_content_type(content_type: Option<&str>) -> Result<(), Invalid> {
-    if content_type.is_some_and(|text| text.is_empty() || HeaderValue::from_str(text).is_err()) {
+    if content_type.is_some_and(|text| text.is_empty() || HeaderValue::from_bytes(text.as_bytes()).is_err()) {
         return Err(must_be(
             "callback.content_type",
             r#"a media type, such as "application/json""#,

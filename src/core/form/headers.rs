@@ -26,7 +26,7 @@ pub fn header_fault(name: &str, value: &str) -> Option<&'static str> {
         Some("it is set by xcron")
     } else if HeaderName::from_bytes(name.as_bytes()).is_err() {
         Some("it is not a valid header name")
-    } else if HeaderValue::from_str(value).is_err() {
+    } else if HeaderValue::from_bytes(value.as_bytes()).is_err() {
         Some("its value contains a character that HTTP does not allow")
     } else {
         None

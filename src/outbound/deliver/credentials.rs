@@ -297,7 +297,7 @@ fn header_map(headers: &BTreeMap<String, String>) -> Result<HeaderMap, String> {
             return Err(format!("header {name:?}: {why}"));
         }
         let name = HeaderName::from_bytes(name.as_bytes()).map_err(|error| error.to_string())?;
-        let mut value = HeaderValue::from_str(value).map_err(|error| error.to_string())?;
+        let mut value = HeaderValue::from_bytes(value.as_bytes()).map_err(|error| error.to_string())?;
         value.set_sensitive(true);
         map.insert(name, value);
     }

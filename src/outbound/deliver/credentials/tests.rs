@@ -137,3 +137,9 @@ fn a_wrong_file_is_refused_and_no_credential_is_shown() {
         );
     }
 }
+
+#[test]
+fn a_header_may_have_text_beyond_ascii() {
+    let headers = header_map(&[("x-shop".to_owned(), "商店".to_owned())].into()).expect("valid");
+    assert_eq!(headers["x-shop"].as_bytes(), "商店".as_bytes());
+}

@@ -32,7 +32,7 @@ export class Verifier {
   }
 
   /** Throws `SignatureError` unless the callback is recent and signed. `body` must be the bytes as received. */
-  async verify(headers: Headers, body: Uint8Array, nowMs: number = Date.now()): Promise<void> {
+  async verify(headers: Headers, body: Uint8Array, nowMs = Date.now()): Promise<void> {
     const header = (name: string): string => {
       const value = headers.get(name);
       if (!value) throw new SignatureError(`the header ${name} is missing`);

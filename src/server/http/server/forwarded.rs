@@ -100,8 +100,10 @@ mod tests {
     use super::*;
 
     fn source(peer: &str, headers: &[(&'static str, &str)]) -> Source {
-        let header =
-            |(name, value): &(&'static str, &str)| (HeaderName::from_static(name), value.parse().expect("valid"));
+        let header = |(name, value): &(&'static str, &str)| {
+            let value = http::HeaderValue::from_bytes(value.as_bytes()).expect("valid");
+            (HeaderName::from_static(name), value)
+        };
         let proxies = "10.0.0.0/24".parse().expect("a network");
         let peer = peer.parse().expect("an address");
         Source::of(&headers.iter().map(header).collect(), peer, false, &proxies)
