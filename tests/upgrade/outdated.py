@@ -8,12 +8,15 @@ import argparse
 import json
 import os
 import sys
+import time
 from pathlib import Path
 
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "scripts"))
 from benchmarks.trial import Trial, call, until
 
 UNFINISHED = "has not finished the upgrade"
+# Nodes that start within this time of each other count as starting together, and both refuse: `outdated_peers.rs`.
+STARTUP_SECS = 10
 
 
 def relaunch(trial: Trial, index: int, program: str, flags: str = "") -> None:
@@ -27,7 +30,7 @@ def relaunch(trial: Trial, index: int, program: str, flags: str = "") -> None:
 
 def restart(trial: Trial, index: int, program: str, flags: str = "") -> None:
     relaunch(trial, index, program, flags)
-    until(lambda: call(trial.apis[index], "/readyz"))
+    until(lambda: trial.nodes[index].require_running() or call(trial.apis[index], "/readyz"))
     until(lambda: not json.loads(call(trial.apis[index], "/v1/cluster"))["problems"])
 
 
@@ -48,6 +51,7 @@ def main(trial: Trial, released: str, program: str) -> None:
     restart(trial, 2, released, "--allow-downgrade")
     until(lambda: call(trial.apis[0], "/v1/health").decode().count(UNFINISHED) == 1)
     for index in range(2):
+        time.sleep(STARTUP_SECS)
         restart(trial, index, program)
     print("OK: an outdated node stops only the first upgrade, and is reported afterwards")
 
