@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Checks how the program treats a node that has not finished the previous upgrade, because it still allows a downgrade.
 
-The first upgraded node must refuse to start. Once the cluster is upgraded, such a node is only reported.
+The first upgraded node must refuse to start. Once other nodes are upgraded, such a node is only reported.
 """
 
 import argparse
@@ -31,7 +31,7 @@ def relaunch(trial: Trial, index: int, program: str, flags: str = "") -> None:
 def restart(trial: Trial, index: int, program: str, flags: str = "") -> None:
     relaunch(trial, index, program, flags)
     until(lambda: trial.nodes[index].require_running() or call(trial.apis[index], "/readyz"))
-    until(lambda: not json.loads(call(trial.apis[index], "/v1/cluster"))["problems"])
+    until(lambda: not json.loads(call(trial.apis[index], "/v1/cluster"))["problems"], tries=1_200, what="the cluster has no problems")
 
 
 def main(trial: Trial, released: str, program: str) -> None:
@@ -45,14 +45,15 @@ def main(trial: Trial, released: str, program: str) -> None:
     # These are the steps that the refusal names.
     restart(trial, 0, released)
     restart(trial, 2, released)
+    # The flag keeps the data readable for the previous release, which returns below.
     for index in range(3):
-        restart(trial, index, program)
+        restart(trial, index, program, "--allow-downgrade")
 
     restart(trial, 2, released, "--allow-downgrade")
     until(lambda: call(trial.apis[0], "/v1/health").decode().count(UNFINISHED) == 1)
     for index in range(2):
         time.sleep(STARTUP_SECS)
-        restart(trial, index, program)
+        restart(trial, index, program, "--allow-downgrade")
     print("OK: an outdated node stops only the first upgrade, and is reported afterwards")
 
 
