@@ -1,7 +1,7 @@
 //! I3: without a fault nearby, a fire has one attempt, and a further one only after a failed one.
 
-use crate::history::{Attempt, Violation, true_us};
-use crate::invariants::facts::{Run, broken, describe_attempt, due, is_heard_2xx};
+use crate::history::{Answered, Attempt, Violation, true_us};
+use crate::invariants::facts::{Facts, Run, broken, describe_attempt, due, is_heard_2xx};
 
 /// The invariant.
 pub const NAME: &str = "I3 once without faults";
@@ -19,17 +19,42 @@ pub fn check(run: &Run<'_>) -> Vec<Violation> {
             if !run.is_fault_free(from_us, to_us.unwrap_or(from_us)) {
                 continue;
             }
+
+            let attempts = without_abandoned(&attempts);
+            let may_begin_later = facts.is_updated() || follows_unsent_claim(facts, attempts[0]);
             let what =
-                wrong(&attempts, facts.is_updated()).map(|what| format!("{}, without a fault: {what}", due(due_ms)));
+                wrong(&attempts, may_begin_later).map(|what| format!("{}, without a fault: {what}", due(due_ms)));
             found.extend(what.map(|what| broken(NAME, facts.id, what)));
         }
     }
     found
 }
 
-/// `is_updated`: another content may have had the first attempts.
-fn wrong(attempts: &[&Attempt], is_updated: bool) -> Option<String> {
-    if attempts[0].attempt != 1 && !is_updated {
+/// Leaves out an attempt that was still connecting when its leadership was transferred. It sends nothing, so the
+/// successor makes it again under the same number.
+fn without_abandoned<'a>(attempts: &[&'a Attempt]) -> Vec<&'a Attempt> {
+    let is_abandoned = |unsent: &Attempt| {
+        let is_repeat = |other: &&Attempt| other.attempt == unsent.attempt && other.generation > unsent.generation;
+        unsent.answered == Answered::Lost && attempts.iter().any(is_repeat)
+    };
+    attempts
+        .iter()
+        .copied()
+        .filter(|attempt| !is_abandoned(attempt))
+        .collect()
+}
+
+/// Whether the previous leader may have claimed an at-most-once attempt and withdrawn it, which uses up its number.
+fn follows_unsent_claim(facts: &Facts<'_>, first: &Attempt) -> bool {
+    let is_at_most_once = facts.contents().iter().any(|task| task.at_most_once);
+    let earlier = facts.attempts.iter().filter(|attempt| attempt.at_us < first.at_us);
+    let previous = earlier.max_by_key(|attempt| attempt.at_us);
+    is_at_most_once && previous.is_some_and(|attempt| attempt.generation < first.generation)
+}
+
+/// `may_begin_later`: the first numbers may have gone to another content, or to a withdrawn claim.
+fn wrong(attempts: &[&Attempt], may_begin_later: bool) -> Option<String> {
+    if attempts[0].attempt != 1 && !may_begin_later {
         return Some(format!("the first is not number 1: {}", describe_attempt(attempts[0])));
     }
     attempts.windows(2).find_map(|pair| {

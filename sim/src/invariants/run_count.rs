@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use xcron_core::task::{Outcome, TaskState, Trigger, Verdict};
 
 use crate::history::runs::Status;
-use crate::history::{CallResult, Op, Violation};
+use crate::history::{Answered, Attempt, CallResult, Op, Violation};
 use crate::invariants::facts::{Facts, Run, broken, is_heard_2xx, ms};
 
 /// The invariant.
@@ -87,6 +87,7 @@ fn bounds(run: &Run<'_>, facts: &Facts<'_>, count: u64, from_us: u64, to_us: u64
             && run.is_fault_free(attempt.at_us.saturating_sub(SETTLE_US), settled_us)
             && !facts.is_deleted_by(settled_us)
             && !facts.is_stopped_by(settled_us)
+            && !has_job_failed_first(facts, attempt, settled_us)
             && !may_start_anew(facts, attempt.at_us, to_us)
             && !facts.is_replaced(attempt.at_us, settled_us)
             && (facts.completion().is_none() || !facts.is_cancelled_between(attempt.decided_us, settled_us));
@@ -103,6 +104,14 @@ fn bounds(run: &Run<'_>, facts: &Facts<'_>, count: u64, from_us: u64, to_us: u64
         ));
     }
     None
+}
+
+/// Whether the job of an earlier attempt, whose acceptance was lost, has ended the run with its report of a failure.
+fn has_job_failed_first(facts: &Facts<'_>, attempt: &Attempt, us: u64) -> bool {
+    let is_unheard =
+        |earlier: &&&Attempt| earlier.fire_id == attempt.fire_id && earlier.answered == Answered::Unheard(202);
+    let mut unheard = facts.attempts.iter().filter(is_unheard);
+    unheard.any(|earlier| facts.has_reported(earlier, Status::Failed, us))
 }
 
 /// The stored outcomes match the count. Few outcomes are all stored.
