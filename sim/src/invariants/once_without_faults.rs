@@ -49,7 +49,8 @@ fn follows_unsent_claim(facts: &Facts<'_>, first: &Attempt) -> bool {
     let is_at_most_once = facts.contents().iter().any(|task| task.at_most_once);
     let earlier = facts.attempts.iter().filter(|attempt| attempt.at_us < first.at_us);
     let previous = earlier.max_by_key(|attempt| attempt.at_us);
-    is_at_most_once && previous.is_some_and(|attempt| attempt.generation < first.generation)
+    let has_new_leader = previous.is_some_and(|attempt| attempt.generation < first.generation);
+    is_at_most_once && has_new_leader && first.attempt == 2
 }
 
 /// `may_begin_later`: the first numbers may have gone to another content, or to a withdrawn claim.
