@@ -348,6 +348,7 @@ fn basics(clock: Arc<dyn Clock>, entropy: Arc<dyn Entropy>) -> Basics {
         secret: Arc::default(),
         audit: xcron_server::Audit::default(),
         api_runtime: None,
+        api_threads: Arc::default(),
         clock,
         entropy,
         metrics: Arc::default(),

@@ -29,7 +29,7 @@ const TASK_COMMANDS: &Sections = &[
 ];
 
 /// The options of `task create -h`, each with a summary that fits one line.
-const CREATE_OPTIONS: [(&str, &str); 11] = [
+const CREATE_OPTIONS: [(&str, &str); 13] = [
     ("id", "Task id [default: generated]"),
     ("dry-run", "Only show the next runs and the request"),
     ("cron", "Run on a schedule, such as '0 8 * * MON-FRI'"),
@@ -40,6 +40,8 @@ const CREATE_OPTIONS: [(&str, &str); 11] = [
     ("timezone", "Such as Europe/Berlin"),
     ("to", "Callback URL"),
     ("body", "JSON body of the callback"),
+    ("period", "Miss no `day`, `business_day` or `month`"),
+    ("timeout", "Retry a handler this slow [default: 5m, max 10m]"),
     ("grace", "Skip a run that would start this late"),
 ];
 const CREATE_EXAMPLES: &str = "\

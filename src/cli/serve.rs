@@ -9,12 +9,14 @@ use std::time::Duration;
 
 use anyhow::Context;
 use clap::Parser;
+use tokio::runtime::Runtime;
 use tokio::sync::oneshot;
 use tracing::{info, warn};
 
 use crate::config::refuse;
 use crate::online::VARIABLES;
 use crate::{UNOPTIMISED_WARNING, logging, print, process, signals, systemd};
+use xcron_runtime::busy_threads::BusyThreads;
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_runtime::secret::PEM_WARNING;
 use xcron_runtime::version;
@@ -118,26 +120,37 @@ fn start(mut config: Config, clock: Arc<dyn Clock>, until_stdin_ends: bool) -> a
         warn!(variable, "ignoring unknown environment variable");
     }
     let cores = std::thread::available_parallelism().map_or(1, NonZero::get);
-    let start = |name: &str| {
-        tokio::runtime::Builder::new_multi_thread()
-            .worker_threads(cores.max(WORKER_THREADS_MIN))
-            .thread_name(name)
-            .enable_all()
-            .build()
-            .context("cannot start threads")
-    };
+    let threads = cores.max(WORKER_THREADS_MIN);
+    let api_threads = Arc::new(BusyThreads::starting(threads));
+
     // However many requests wait, fires and heartbeats do not queue behind them: doc/design/isolation.md#overload.
-    let (runtime, api_runtime) = (start("xcron-node")?, start("xcron-api")?);
+    let runtime = start_runtime("xcron-node", threads, None)?;
+    let api_runtime = start_runtime("xcron-api", threads, Some(&api_threads))?;
     api_runtime.spawn(keep_a_timer_pending());
     let basics = Basics {
         clock,
         api_runtime: Some(api_runtime.handle().clone()),
+        api_threads,
         ..Basics::of_this_machine()
     };
     let result = runtime.block_on(serve(config, basics, until_stdin_ends));
     api_runtime.shutdown_timeout(BLOCKING_END_TIMEOUT / 2);
     runtime.shutdown_timeout(BLOCKING_END_TIMEOUT / 2);
     result
+}
+
+/// Starts a runtime whose threads count themselves in `busy`.
+fn start_runtime(name: &str, threads: usize, busy: Option<&Arc<BusyThreads>>) -> anyhow::Result<Runtime> {
+    let mut builder = tokio::runtime::Builder::new_multi_thread();
+    builder.worker_threads(threads).thread_name(name).enable_all();
+
+    if let Some(busy) = busy {
+        let on_park = busy.clone();
+        let on_unpark = busy.clone();
+        builder.on_thread_park(move || on_park.note_idle());
+        builder.on_thread_unpark(move || on_unpark.note_busy());
+    }
+    builder.build().context("cannot start threads")
 }
 
 /// tokio wakes its I/O driver, by a system call, for each new timer that is earlier than all pending ones. Without this

@@ -22,6 +22,11 @@ pub type Job = Box<dyn FnOnce() + Send>;
 pub trait Blocking: Debug + Send + Sync + 'static {
     /// Runs the job as soon as a thread is free. It is also run if its caller no longer waits.
     fn offload(&self, job: Job);
+
+    /// Whether a caller that may block can do a short job itself instead. A simulation's callers often cannot.
+    fn allows_caller_to_run(&self) -> bool {
+        true
+    }
 }
 
 impl dyn Blocking {

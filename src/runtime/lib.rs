@@ -3,6 +3,8 @@
 
 pub mod account;
 pub mod blocking;
+pub mod boxed;
+pub mod busy_threads;
 pub mod clock;
 pub mod disk;
 pub mod entropy;

@@ -79,6 +79,7 @@ use crate::openapi::pages;
 use xcron_cluster::admin::ClusterCalls;
 use xcron_cluster::router::{DirectoryCalls, Tasks};
 use xcron_fire::throttle::CreatePace;
+use xcron_runtime::busy_threads::BusyThreads;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
 use xcron_runtime::events::Events;
@@ -154,6 +155,7 @@ pub struct ApiState {
     pub batches: Arc<BatchPlaces>,
     /// Makes creates give way to the fires.
     pub pace: Arc<CreatePace>,
+    pub busy_threads: Arc<BusyThreads>,
     /// Runs long searches in schedules.
     pub searches: Searches,
     /// The setting of the same name; 0: no limit.

@@ -451,6 +451,7 @@ impl Node {
             signing_secrets: Arc::new(signing_secrets),
             batches: Arc::default(),
             pace: self.dispatcher.pace().clone(),
+            busy_threads: basics.api_threads.clone(),
             searches: self.dispatcher.searches().clone(),
             requests_per_second: self.config.requests_per_second,
             flow_requests_max: self.config.slow_limits().flow_requests_max(self.config.queue_limits()),

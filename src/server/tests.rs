@@ -461,6 +461,7 @@ pub(crate) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
         audit: super::Audit::default(),
         batches: Arc::default(),
         pace: Arc::default(),
+        busy_threads: Arc::default(),
         searches: xcron_runtime::searches::Searches::default(),
         requests_per_second: 0,
         flow_requests_max: 2_000,

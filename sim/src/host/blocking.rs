@@ -17,6 +17,8 @@ impl Blocking for Jobs {
 
 /// How many rounds of the applier get a thread, in thousandths. The others are tasks of the runtime, which is far faster.
 const APPLIED_APART_PERMILLE: u64 = 30;
+/// How many lone writes the log's writer may apply itself, in thousandths. The others reach the applier's queue.
+const APPLIED_BY_CALLER_PERMILLE: u64 = 500;
 
 /// The thread that applies log entries.
 #[derive(Debug)]
@@ -37,6 +39,10 @@ impl Blocking for Applying {
                 }
             });
         }
+    }
+
+    fn allows_caller_to_run(&self) -> bool {
+        !self.0.is_store_stalled() && self.0.disk_time().chance(APPLIED_BY_CALLER_PERMILLE)
     }
 }
 

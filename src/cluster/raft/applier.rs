@@ -1,7 +1,7 @@
 //! Applies the committed entries of all groups on one thread, so that a store that stalls does not stop heartbeats or fires.
 //!
 //! Groups for which a client waits go first. Between two rounds of them, one follower and one replica that catches up have their
-//! turn. Fed by `engine.rs`.
+//! turn. Fed by `engine.rs`. Only a lone write is applied on the log's thread instead.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -88,6 +88,22 @@ impl Applier {
             let applier = self.clone();
             self.thread.offload(Box::new(move || applier.run()));
         }
+    }
+
+    /// Applies a lone write on the caller's thread, because waking the applier's would take longer. Leaves it to that
+    /// thread if it is running anyway, or if the store is behind and might make the caller wait.
+    pub fn apply_on_caller(self: &Arc<Self>, machine: Arc<Machine>) {
+        let may_block = self.kv.backlog() > 0 || !self.thread.allows_caller_to_run();
+        if may_block || std::mem::replace(&mut self.queue.lock().is_running, true) {
+            return self.schedule([(machine, Priority::Awaited)]);
+        }
+
+        let _guard = self.failure.on_panic("applying log entries");
+        let unfinished = self.round([(machine.store.group(), machine)], BATCH_BYTES_MAX);
+
+        // Other groups may have been queued meanwhile.
+        self.queue.lock().is_running = false;
+        self.schedule(unfinished.into_iter().map(|(_, machine)| (machine, Priority::Awaited)));
     }
 
     fn has_work(&self, queue: &Queue) -> bool {

@@ -11,8 +11,8 @@
 //! Each group has up to four log entries in flight. This makes entries smaller, but with only one in flight, an
 //! operation would wait for up to two fsyncs.
 //!
-//! A batch never waits to fill. Operations that arrive while one batch is written form the next, so batches grow with
-//! disk latency.
+//! Operations that arrive while one batch is written form the next, so batches grow with disk latency. A batch waits to
+//! fill only while the API's threads are saturated (`storage/wal/run.rs`).
 //!
 //! - An entry holds at most 512 operations and 512 KiB. More would only delay the group's other work.
 //! - An fsync covers at most 256 jobs (four entries for each of 64 groups) or 1 MiB, which takes about as long to
@@ -30,7 +30,9 @@ use tokio::runtime::Handle;
 use tokio::task::{JoinHandle, yield_now};
 use tokio::time::sleep;
 
+use crate::raft::applier::Priority;
 use crate::raft::group::Shared;
+use crate::raft::machine::Machine;
 use crate::raft::outbox::Outbox;
 use crate::raft::replica::{HEARTBEAT, Turn};
 use crate::raft::sending::Jobs;
@@ -76,12 +78,17 @@ async fn run(shared: Arc<Shared>, slots: Arc<Slots>) {
     let writers_engine = Arc::downgrade(&engine);
     let runtime = Handle::current();
     let failure = shared.parts.failure.clone();
+    let applier = Arc::downgrade(&shared.applier);
     shared.parts.wal.set_feeder(move || {
-        if let Some(engine) = writers_engine.upgrade() {
+        if let Some((engine, applier)) = writers_engine.upgrade().zip(applier.upgrade()) {
             let _guard = failure.on_panic("the Raft loop");
             // A turn may start tasks.
             let _entered = runtime.enter();
-            engine.lock().take_turn_for_writer();
+            // The engine is unlocked again before the write is applied, so that heartbeats never wait for the store.
+            let lone_write = engine.lock().take_turn_for_writer();
+            if let Some(machine) = lone_write {
+                applier.apply_on_caller(machine);
+            }
         }
     });
 
@@ -97,6 +104,7 @@ async fn run(shared: Arc<Shared>, slots: Arc<Slots>) {
 
         let mut engine = engine.lock();
         engine.take_turn();
+        shared.applier.schedule(engine.turn.to_apply.drain(..));
         if has_rung || engine.due_at() < engine.alarm_at {
             engine.alarm_at = engine.due_at();
             alarm.set(sleep(engine.alarm_at.saturating_sub(engine.turn.now)));
@@ -109,13 +117,22 @@ impl Engine {
         self.timers_at.min(self.outbox.due_at())
     }
 
-    fn take_turn_for_writer(&mut self) {
+    /// Returns the group whose one committed write is all that there is to apply. The caller must apply it.
+    fn take_turn_for_writer(&mut self) -> Option<Arc<Machine>> {
         self.take_turn();
         if self.due_at() < self.alarm_at {
             self.shared.wake.call_loop();
         }
+
+        let to_apply = &mut self.turn.to_apply;
+        if matches!(&to_apply[..], [(machine, Priority::Awaited)] if machine.has_lone_write()) {
+            return to_apply.pop().map(|(machine, _)| machine);
+        }
+        self.shared.applier.schedule(to_apply.drain(..));
+        None
     }
 
+    /// Leaves the groups with committed entries in `self.turn.to_apply`.
     fn take_turn(&mut self) {
         let batch = self.shared.parts.wal.batch();
         self.turn.now = self.shared.parts.clock.monotonic();
@@ -131,7 +148,6 @@ impl Engine {
         }
         drop(batch);
         self.outbox.send(self.turn.messages.drain(..), self.turn.now);
-        self.shared.applier.schedule(self.turn.to_apply.drain(..));
         for job in self.turn.jobs.drain(..) {
             if let Some(group) = self.slots.get(job.group) {
                 self.jobs.start(group, job);

@@ -141,6 +141,16 @@ impl Machine {
         !self.waiting.lock().is_empty()
     }
 
+    /// Whether exactly one operation is ready to be applied, and was proposed here.
+    pub fn has_lone_write(&self) -> bool {
+        let next = self.applied_index() + 1;
+        let waiting = self.waiting.lock();
+        let Some((id, proposals)) = waiting.first_key_value() else {
+            return false;
+        };
+        id.index == next && self.target() == next && matches!(&proposals[..], [only] if only.ops.count() == 1)
+    }
+
     /// Tells all who wait that their outcome is unknown.
     pub(crate) fn abandon_proposals(&self) {
         self.waiting.lock().clear();

@@ -82,14 +82,18 @@ impl Group {
         fences: Vec<DeleteBarrier>,
     ) -> Result<Vec<Reply>, ProposeError> {
         let (reply, answer) = oneshot::channel();
-        self.with(|replica| {
-            replica.propose(Proposal {
-                ops,
-                places,
-                fences,
-                reply,
-            });
-        });
+        let proposal = Proposal {
+            ops,
+            places,
+            fences,
+            reply,
+        };
+
+        let must_wake_writer = self.with(|replica| replica.propose(proposal));
+        // The writer may preempt this thread at once, so it is woken only after the replica is unlocked.
+        if must_wake_writer {
+            self.parts().wal.request_feed();
+        }
         answer.await.unwrap_or(Err(ProposeError::Unknown))
     }
 }

@@ -175,16 +175,19 @@ impl Replica {
         }
     }
 
-    /// Queues operations for the next entry.
-    pub fn propose(&mut self, proposal: Proposal) {
+    /// Queues operations for the next entry. Returns whether the caller must wake the log's writer.
+    pub fn propose(&mut self, proposal: Proposal) -> bool {
         if self.leader.is_none() {
-            return proposal.answer(Err(ProposeError::NotLeader));
+            proposal.answer(Err(ProposeError::NotLeader));
+            return false;
         }
+
         self.queue.push_back(proposal);
-        if self.queue.len() == 1 {
+        let is_first = self.queue.len() == 1;
+        if is_first {
             self.wake.add_for_writer(self.id);
-            self.parts.wal.request_feed();
         }
+        is_first
     }
 
     /// The leader of the group, if it has contacted this process recently.

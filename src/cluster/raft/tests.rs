@@ -14,6 +14,7 @@ mod catching_up;
 mod collecting;
 mod damaged;
 mod fences;
+mod lone_writes;
 mod removed;
 
 const SHORT: Duration = Duration::from_millis(50);

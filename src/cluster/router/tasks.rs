@@ -27,6 +27,7 @@ use xcron_core::secondary_index::{Facet, FoundBy};
 use xcron_core::target::Target;
 use xcron_core::task::revisions::Revisions;
 use xcron_core::task::{Api, TaskState, TaskView};
+use xcron_runtime::boxed::pin_in_place;
 use xcron_types::id::{GroupId, Namespace, TaskId};
 use xcron_types::ledgers::RetiredLedger;
 use xcron_types::periods::{PeriodList, PeriodQuery};
@@ -58,7 +59,7 @@ impl Tasks for Router {
             task.unexpected_api = None;
         }
 
-        Box::pin(async move {
+        pin_in_place(|| async move {
             if must_check_periods(&request) {
                 Box::pin(self.check_needs(&request)).await?;
             }

@@ -86,6 +86,8 @@ pub(crate) async fn write_with<'a>(
     words: &ErrorWording,
     send: impl FnOnce(intent::Request) -> BoxFuture<'a, CallResult<Written>>,
 ) -> Result<Written, ApiError> {
+    api.busy_threads.keep_in_step().await;
+
     let mut revision_before = None;
     if recurring::is_watched() && recurring::is_about_recurring_task(api, limit, &id, &intent).await {
         recurring::note(&id);

@@ -8,8 +8,25 @@ use futures_util::future::BoxFuture;
 
 use crate::http::error::ApiError;
 use crate::http::input::{Incoming, Input};
+use crate::http::metrics::Metrics;
 use crate::http::output::Output;
 use crate::http::signature::Signature;
+use xcron_runtime::boxed::pin_in_place;
+use xcron_runtime::clock::Clock;
+use xcron_runtime::entropy::Entropy;
+
+/// What the steps around a handler need from the state of a router.
+pub(crate) trait RouteState: Send + Sync + 'static {
+    fn entropy(&self) -> &dyn Entropy;
+
+    /// Where requests are counted, and the clock that times them.
+    fn meter(&self) -> Option<(&Metrics, &dyn Clock)>;
+
+    /// See [`xcron_runtime::busy_threads::BusyThreads::keep_in_step`].
+    fn keep_in_step(&self) -> impl Future<Output = ()> + Send {
+        std::future::ready(())
+    }
+}
 
 /// A route handler of the form `async fn(State<Arc<S>>, inputs...) -> Result<impl Output, ApiError>`. `Inputs` is the
 /// tuple of its [`Input`] types.
@@ -23,7 +40,7 @@ macro_rules! handler {
     ($($input:ident $value:ident)*) => {
         impl<S, F, Fut, R, $($input),*> Handler<S, ($($input,)*)> for F
         where
-            S: Send + Sync + 'static,
+            S: RouteState,
             F: Fn(State<Arc<S>>, $($input),*) -> Fut + Copy + Send + Sync + 'static,
             Fut: Future<Output = Result<R, ApiError>> + Send,
             R: Output,
@@ -38,9 +55,10 @@ macro_rules! handler {
 
             #[allow(unused_mut, reason = "a handler may have no inputs")]
             fn call(self, state: Arc<S>, mut request: Incoming) -> BoxFuture<'static, Result<Response, ApiError>> {
-                Box::pin(async move {
+                pin_in_place(|| async move {
                     $(let $value = $input::extract(&mut request).await?;)*
                     let _reservation = request.finish();
+                    state.keep_in_step().await;
                     self(State(state), $($value),*).await.map(R::into_response)
                 })
             }

@@ -11,10 +11,11 @@ use serde::Deserialize;
 
 use crate::ApiState;
 use crate::http::error::ApiError;
+use crate::http::handler::RouteState;
 use crate::http::input::QueryFirst;
 use crate::http::operation::{ALIVE_PATH, METRICS_PATH, Operation, READY_PATH};
 use crate::http::output::{Json, Output, json_response, media_response};
-use crate::http::routes::{RouteState, Routes};
+use crate::http::routes::Routes;
 use crate::http::signature::Signature;
 use xcron_runtime::readiness::Readiness;
 use xcron_types::cluster::NodeHealth;

@@ -15,7 +15,7 @@ use crate::ApiState;
 use crate::auth::gate;
 use crate::http::context::Context;
 use crate::http::error::ApiError;
-use crate::http::handler::Handler;
+use crate::http::handler::{Handler, RouteState};
 use crate::http::input::Incoming;
 use crate::http::metrics::{Metrics, RouteSeries};
 use crate::http::operation::Operation;
@@ -24,16 +24,9 @@ use crate::http::response_memory;
 use crate::http::shares::Tenant;
 use crate::http::signature::{Endpoint, Signature};
 use crate::openapi::ignored;
+use xcron_runtime::boxed::pin_in_place;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
-
-/// What the shared steps need from the state of a router.
-pub(crate) trait RouteState: Send + Sync + 'static {
-    fn entropy(&self) -> &dyn Entropy;
-
-    /// Where requests are counted, and the clock that times them.
-    fn meter(&self) -> Option<(&Metrics, &dyn Clock)>;
-}
 
 impl RouteState for ApiState {
     fn entropy(&self) -> &dyn Entropy {
@@ -42,6 +35,10 @@ impl RouteState for ApiState {
 
     fn meter(&self) -> Option<(&Metrics, &dyn Clock)> {
         Some((&self.metrics, self.clock.as_ref()))
+    }
+
+    fn keep_in_step(&self) -> impl Future<Output = ()> + Send {
+        self.busy_threads.keep_in_step()
     }
 }
 
@@ -88,7 +85,7 @@ impl<S: RouteState> Routes<S> {
             handler,
             series: RouteSeries::default(),
         });
-        let serve = move |State(state): State<Arc<S>>, request: Request| route.serve(state, request);
+        let serve = move |State(state): State<Arc<S>>, request: Request| pin_in_place(|| route.serve(state, request));
         let method = Method::from_bytes(operation.method.as_bytes()).ok();
         let method = method.and_then(|method| MethodFilter::try_from(method).ok());
         // The router allows nothing after a name in braces, as in `{id}:drain`: the handler checks that part.

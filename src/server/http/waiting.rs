@@ -17,12 +17,13 @@ use tower_service::Service as _;
 
 use crate::http::context::Context;
 use crate::http::error::ApiError;
+use crate::http::handler::RouteState;
 use crate::http::health::{self, Monitored};
 use crate::http::input::{Incoming, Input};
 use crate::http::metrics::Metrics;
 use crate::http::operation::Operation;
 use crate::http::output::Json;
-use crate::http::routes::{RouteState, Routes};
+use crate::http::routes::Routes;
 use crate::http::signature::Signature;
 use crate::openapi::pages;
 use crate::{Shared, dashboard};

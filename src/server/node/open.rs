@@ -43,12 +43,14 @@ const REJOIN: &str = "--rejoin";
 
 impl LogWorld {
     /// The log of a data directory, with its own thread for the writer.
-    fn of(data: &DataDirectory) -> Result<Self, NodeError> {
+    fn of(data: &DataDirectory, basics: &Basics) -> Result<Self, NodeError> {
         Ok(Self {
             files: Arc::new(data.open_log()?),
             segment_bytes: wal::Options::default().segment_bytes,
             steps: raft::LogSteps::default(),
-            runner: Arc::new(wal::OwnThread),
+            runner: Arc::new(wal::OwnThread {
+                api_threads: basics.api_threads.clone(),
+            }),
         })
     }
 }
@@ -101,7 +103,7 @@ impl World<TcpListener> {
         let gossip = peers.as_ref().map(|peers| peers.membership.clone());
         let failures = &metrics.node.reload_failures;
         let loops = read_again((secret_path, known_secret), gossip, deliver.clone(), failures);
-        let log = LogWorld::of(&data)?;
+        let log = LogWorld::of(&data, basics)?;
         let kv = FjallKv::open_sized(&data.state(), config.store.memory(), config.files.tables)?;
 
         Ok(Self {

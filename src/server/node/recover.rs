@@ -51,7 +51,9 @@ pub(super) fn open_log(data: &DataDirectory) -> Result<Wal, NodeError> {
     };
     let (wal, writer) = wal::open(files, options, clock, Arc::default(), Arc::default())?;
     // Every job that waits for the log receives the error.
-    OwnThread.start(writer, Box::new(drop)).map_err(NodeError::Thread)?;
+    OwnThread::default()
+        .start(writer, Box::new(drop))
+        .map_err(NodeError::Thread)?;
     Ok(wal)
 }
 

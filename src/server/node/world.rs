@@ -16,6 +16,7 @@ use xcron_cluster::raft::LogSteps;
 use xcron_outbound::channels::Messenger;
 use xcron_outbound::deliver::{Deliver, HttpDeliver};
 use xcron_runtime::blocking::Blocking;
+use xcron_runtime::busy_threads::BusyThreads;
 use xcron_runtime::clock::{Clock, SystemClock};
 use xcron_runtime::disk::Disk;
 use xcron_runtime::entropy::{Entropy, SystemEntropy};
@@ -38,6 +39,8 @@ pub struct Basics {
     pub audit: Audit,
     /// Answers the clients; `None`: the runtime of the node does.
     pub api_runtime: Option<tokio::runtime::Handle>,
+    /// The load of `api_runtime`.
+    pub api_threads: Arc<BusyThreads>,
 }
 
 impl Basics {
@@ -49,6 +52,7 @@ impl Basics {
             secret: Arc::default(),
             audit: Audit::default(),
             api_runtime: None,
+            api_threads: Arc::default(),
         }
     }
 }

@@ -6,7 +6,7 @@ use axum::extract::{Request, State};
 use hyper::header::ACCEPT;
 use serde_json::{Map, Value};
 
-use crate::http::routes::RouteState;
+use crate::http::handler::RouteState;
 use crate::http::{ApiError, Either, JsonBytes, Operation, Path, PathParameter, Routes};
 use crate::openapi::document::api_document;
 use crate::openapi::html::{Html, escaped, prose};

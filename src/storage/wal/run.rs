@@ -4,8 +4,14 @@
 
 use std::fmt::Debug;
 use std::io;
+use std::sync::Arc;
+use std::time::Duration;
 
 use crate::wal::{WalError, Writer};
+use xcron_runtime::busy_threads::BusyThreads;
+
+/// The longest time for which a batch waits for more writes.
+const FILL_WAIT_MAX: Duration = Duration::from_millis(5);
 
 /// Called when the writer has ended, with the error if the log has failed.
 pub type Ended = Box<dyn FnOnce(Option<WalError>) + Send>;
@@ -17,11 +23,17 @@ pub trait RunWriter: Debug + Send + Sync + 'static {
 }
 
 /// Runs each writer on its own thread, because it blocks in disk operations.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct OwnThread;
+#[derive(Clone, Debug, Default)]
+pub struct OwnThread {
+    /// While these threads are saturated, a batch waits for more writes.
+    pub api_threads: Arc<BusyThreads>,
+}
 
 impl RunWriter for OwnThread {
-    fn start(&self, writer: Writer, ended: Ended) -> io::Result<()> {
+    fn start(&self, mut writer: Writer, ended: Ended) -> io::Result<()> {
+        let api_threads = self.api_threads.clone();
+        writer.before_each_batch(move || api_threads.wait_while_saturated(FILL_WAIT_MAX));
+
         let thread = std::thread::Builder::new().name("xcron-log".into());
         thread.spawn(move || ended(writer.run())).map(drop)
     }

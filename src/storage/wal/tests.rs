@@ -78,6 +78,16 @@ fn the_feeders_jobs_join_the_next_batch_and_it_is_called_again_once_they_are_dur
 }
 
 #[test]
+fn a_job_that_arrives_while_a_batch_waits_shares_its_sync() {
+    let (_files, wal, mut writer, results) = fresh();
+    wal.append(5, 7, vec![bytes("seven")], results.done(0));
+    let handle = wal.clone();
+    writer.before_each_batch(move || handle.append(5, 8, vec![bytes("eight")], results.done(1)));
+
+    assert_eq!(writer.step(None), WriterStep::Worked(2));
+}
+
+#[test]
 fn a_probe_leaves_the_log_as_it_was() {
     let (files, wal, mut writer, results) = fresh();
     wal.append(5, 7, vec![bytes("seven")], results.done(0));

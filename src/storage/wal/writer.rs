@@ -212,6 +212,7 @@ pub struct Writer {
     stream: LogStream,
     options: Options,
     placed: Vec<Placed>,
+    wait_for_more_jobs: Option<Box<dyn Fn() + Send>>,
 }
 
 impl std::fmt::Debug for Writer {
@@ -229,6 +230,7 @@ impl Writer {
             stream,
             options,
             placed: Vec::new(),
+            wait_for_more_jobs: None,
         }
     }
 
@@ -250,6 +252,11 @@ impl Writer {
     pub fn on_work(&self, hook: impl Fn() + Send + Sync + 'static) {
         // A second hook is ignored.
         drop(self.shared.on_work.set(Box::new(hook)));
+    }
+
+    /// Sets a function that may block briefly once a batch has work. Jobs that arrive meanwhile join the batch.
+    pub(super) fn before_each_batch(&mut self, wait: impl Fn() + Send + 'static) {
+        self.wait_for_more_jobs = Some(Box::new(wait));
     }
 
     /// Calls the feeder now. A simulation does that before it lets the time of a sync pass.
@@ -309,6 +316,12 @@ impl Writer {
                 }
                 None => self.shared.wake.wait(&mut state),
             }
+        }
+
+        let has_work = state.must_feed || !state.queue.is_empty();
+        let has_room = state.queue.len() < self.options.batch_jobs_max;
+        if let Some(wait) = self.wait_for_more_jobs.as_ref().filter(|_| has_work && has_room) {
+            MutexGuard::unlocked(&mut state, wait);
         }
         if state.must_feed {
             call_feeder(&mut state);

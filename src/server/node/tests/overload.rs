@@ -29,6 +29,7 @@ fn api_of(node: &Node) -> crate::ApiState {
         audit: crate::Audit::default(),
         batches: Arc::default(),
         pace: node.dispatcher.pace().clone(),
+        busy_threads: Arc::default(),
         searches: node.dispatcher.searches().clone(),
         requests_per_second: 0,
         flow_requests_max: 0,

@@ -1,6 +1,8 @@
 // Command orders creates or deletes order timers with single requests, and prints the requests per second.
 //
-// Usage: orders create|delete PREFIX COUNT IN_FLIGHT API
+// Usage: orders create|delete|healthz PREFIX COUNT IN_FLIGHT API
+//
+// The step healthz sends requests that do no work, to show what HTTP alone costs.
 //
 // It writes HTTP by hand, because net/http needs more CPU time for a request than the node that it measures.
 package main
@@ -30,6 +32,9 @@ func must[T any](value T, err error) T {
 }
 
 func request(step, prefix string, number int64) []byte {
+	if step == "healthz" {
+		return []byte("GET /healthz HTTP/1.1\r\nhost: localhost\r\n\r\n")
+	}
 	if step == "delete" {
 		return fmt.Appendf(nil, "DELETE /v1/tasks/%s-%d HTTP/1.1\r\nhost: localhost\r\n\r\n", prefix, number)
 	}
