@@ -12,7 +12,7 @@
 //! operation would wait for up to two fsyncs.
 //!
 //! Operations that arrive while one batch is written form the next, so batches grow with disk latency. A batch waits to
-//! fill only while the API's threads are saturated (`storage/wal/run.rs`).
+//! fill only on a single node whose API is saturated (`storage/wal/run.rs`).
 //!
 //! - An entry holds at most 512 operations and 512 KiB. More would only delay the group's other work.
 //! - An fsync covers at most 256 jobs (four entries for each of 64 groups) or 1 MiB, which takes about as long to

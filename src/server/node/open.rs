@@ -43,14 +43,19 @@ const REJOIN: &str = "--rejoin";
 
 impl LogWorld {
     /// The log of a data directory, with its own thread for the writer.
-    fn of(data: &DataDirectory, basics: &Basics) -> Result<Self, NodeError> {
+    fn of(data: &DataDirectory, basics: &Basics, has_peers: bool) -> Result<Self, NodeError> {
+        // In a cluster, round trips fill the batches anyway, and the waits of leader and followers would add up.
+        let api_threads = if has_peers {
+            Arc::default()
+        } else {
+            basics.api_threads.clone()
+        };
+
         Ok(Self {
             files: Arc::new(data.open_log()?),
             segment_bytes: wal::Options::default().segment_bytes,
             steps: raft::LogSteps::default(),
-            runner: Arc::new(wal::OwnThread {
-                api_threads: basics.api_threads.clone(),
-            }),
+            runner: Arc::new(wal::OwnThread { api_threads }),
         })
     }
 }
@@ -103,7 +108,7 @@ impl World<TcpListener> {
         let gossip = peers.as_ref().map(|peers| peers.membership.clone());
         let failures = &metrics.node.reload_failures;
         let loops = read_again((secret_path, known_secret), gossip, deliver.clone(), failures);
-        let log = LogWorld::of(&data, basics)?;
+        let log = LogWorld::of(&data, basics, peers.is_some())?;
         let kv = FjallKv::open_sized(&data.state(), config.store.memory(), config.files.tables)?;
 
         Ok(Self {
