@@ -40,8 +40,8 @@ const CREATE_OPTIONS: [(&str, &str); 13] = [
     ("timezone", "Such as Europe/Berlin"),
     ("to", "Callback URL"),
     ("body", "JSON body of the callback"),
-    ("period", "Miss no `day`, `business_day` or `month`"),
-    ("timeout", "Retry a handler this slow [default: 5m, max 10m]"),
+    ("period", "Process each past `day` or `month`, and miss none"),
+    ("timeout", "Time limit of each attempt [default: 5m]"),
     ("grace", "Skip a run that would start this late"),
 ];
 const CREATE_EXAMPLES: &str = "\

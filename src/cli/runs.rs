@@ -22,10 +22,10 @@ use xcron_types::text::escaped;
 
 const EXAMPLES: &str = "\
 Examples:
-  xcron runs                                     what is going on, and the latest results
+  xcron runs                                     jobs, retries, and the latest results
   xcron runs --failed                            what still needs 'task retry' or 'task resolve'
   xcron runs --since 12h --status failed         what failed last night
-  xcron runs --status running
+  xcron runs --status running                    long jobs; 'flow list' counts the requests in flight
   xcron runs --task clearing -o wide
   xcron runs --label team=billing -o json
 

@@ -349,7 +349,7 @@ fn next(state: &TaskState, now_ms: u64, language: Language) -> String {
             .with(rfc3339_ms(start_ms))
     } else {
         language
-            .t("Overdue since {}: the run is waiting for its response, its turn, an earlier run or its calendar, or no node can start it.")
+            .t("Due since {}: its request is in flight, or it waits for its turn, an earlier run or its calendar, or no node can start it.")
             .with(due)
     };
     if state.is_touched {

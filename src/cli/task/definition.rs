@@ -80,7 +80,7 @@ struct CallbackFlags {
     /// Callback header whose value is hidden in responses, or the name of a header to hide; can be repeated
     #[arg(long = "secret-header", value_name = "NAME[: VALUE]")]
     secret_headers: Vec<String>,
-    /// Timeout of each attempt, such as 30s
+    /// Time limit of each attempt, up to 10m [default: 5m]
     #[arg(long, value_name = "DURATION")]
     timeout: Option<Duration>,
     /// Count a response as success only if its JSON body has one of these values, such as '/code=0,200'

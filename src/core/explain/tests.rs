@@ -109,7 +109,7 @@ fn a_list_its_exclusions_and_the_jitter_are_told() {
 #[test]
 fn a_finished_and_an_overdue_task_say_so() {
     let mut view = view(task("t", once(HOUR, "http://h/")), HOUR);
-    assert!(explain(&view, 2 * HOUR, Language::English)[1].starts_with("Overdue since"));
+    assert!(explain(&view, 2 * HOUR, Language::English)[1].starts_with("Due since"));
     (view.state.life, view.state.next_due_ms) = (Life::Finished, None);
     assert_eq!(
         explain(&view, 2 * HOUR, Language::English)[1],

@@ -121,9 +121,9 @@ fn conflict_with(definition: &Definition, unit: Unit) -> Option<&'static str> {
     if is_one_shot || definition.schedule == Schedule::Manual {
         Some("requires a recurring schedule")
     } else if unit == Unit::BusinessDay && definition.bounds.calendar.is_none() {
-        Some("with `business_day` requires `schedule.calendar`")
+        Some("with `business_day` requires `schedule.calendar` (--calendar)")
     } else if definition.misfire != Misfire::default() {
-        Some("cannot be combined with `misfire`: use `period.catch_up`")
+        Some("cannot be combined with `misfire` (--misfire, --grace): use `period.catch_up`")
     } else if definition.overlap != Overlap::QueueOne {
         // `QueueOne` is the default for a recurring task, so the client has chosen another policy.
         Some("cannot be combined with `overlap`: its periods run one at a time")
