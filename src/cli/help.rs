@@ -40,7 +40,7 @@ const CREATE_OPTIONS: [(&str, &str); 13] = [
     ("timezone", "Such as Europe/Berlin"),
     ("to", "Callback URL"),
     ("body", "JSON body of the callback"),
-    ("period", "Process each past `day` or `month`, and miss none"),
+    ("period", "Process each past `day` or `month`; miss none"),
     ("timeout", "Time limit of each attempt [default: 5m]"),
     ("grace", "Skip a run that would start this late"),
 ];
