@@ -29,17 +29,6 @@ def send_orders(trial: Trial, step: str, in_flight: int) -> Figures:
     return {f"{name}/s": rate, f"{name} us": (ns - ns_before) / count / 1e3, f"{name} switches": (switches - switches_before) / count}
 
 
-def least_costs(trial: Trial) -> Figures:
-    """Measures the two parts of a single create that no scheduling can save: its HTTP request, and its share of a batch."""
-    count, pid = LOADS[64], trial.nodes[0].pid
-    ns_before, _ = usage(pid)
-    trial.bench(f"-n {count} --pending --batch 32 -c 2 --no-probes")
-    time.sleep(SETTLE_SECS)
-    ns, _ = usage(pid)
-
-    return {"batched 64 us": (ns - ns_before) / count / 1e3} | send_orders(trial, "healthz", 64)
-
-
 def singles(trial: Trial) -> Figures:
     """Sends creates and deletes with 1, 64 and 256 in flight, and counts the node's CPU time and context switches. Needs Go."""
     trial.found(1)
@@ -49,7 +38,7 @@ def singles(trial: Trial) -> Figures:
     for in_flight in LOADS:
         for step in ("create", "delete"):
             figures |= send_orders(trial, step, in_flight)
-    return figures | least_costs(trial)
+    return figures | send_orders(trial, "healthz", 64)
 
 
 def bullmq(trial: Trial) -> Figures:
