@@ -1,6 +1,6 @@
 //! Writes operations to the log of a group. Those that arrive before the next turn of the engine share one entry.
 //!
-//! There is no artificial delay. Each operation without a reply holds one of `PROPOSALS_PER_GROUP_MAX` places. Without a free
+//! Each operation without a reply holds one of `PROPOSALS_PER_GROUP_MAX` places. Without a free
 //! place a client's request is refused, while the node's own reports wait for one.
 
 use tokio::sync::{OwnedSemaphorePermit, oneshot};

@@ -15,7 +15,7 @@ use xcron_runtime::boxed::pin_in_place;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
 
-/// What the steps around a handler need from the state of a router.
+/// A router's state, which gives the shared steps of every route their request ids, metrics and scheduling.
 pub(crate) trait RouteState: Send + Sync + 'static {
     fn entropy(&self) -> &dyn Entropy;
 

@@ -320,7 +320,10 @@ impl Writer {
 
         let has_work = state.must_feed || !state.queue.is_empty();
         let has_room = state.queue.len() < self.options.batch_jobs_max;
-        if let Some(wait) = self.wait_for_more_jobs.as_ref().filter(|_| has_work && has_room) {
+        if has_work
+            && has_room
+            && let Some(wait) = &self.wait_for_more_jobs
+        {
             MutexGuard::unlocked(&mut state, wait);
         }
         if state.must_feed {
