@@ -25,7 +25,7 @@ Examples:
   xcron runs                                     jobs, retries, and the latest results
   xcron runs --failed                            what still needs 'task retry' or 'task resolve'
   xcron runs --since 12h --status failed         what failed last night
-  xcron runs --status running                    long jobs; 'flow list' counts the requests in flight
+  xcron runs --status running                    long jobs, but not requests in flight
   xcron runs --task clearing -o wide
   xcron runs --label team=billing -o json
 
