@@ -12,7 +12,8 @@ ORIGIN = {"origin": "https://localhost"}
 
 
 def start(spawn):
-    sh(f"{XCRON} setup 127.0.0.1 --directory etc --data data; cp {ROOT}/tests/deployed/provider.mjs {TOOLS}")
+    sh(f"{XCRON} setup 127.0.0.1 --directory etc --data data --backup none")
+    sh(f"cp {ROOT}/tests/deployed/provider.mjs {TOOLS}")
     spawn("node", f"{XCRON} serve --config etc/node.toml --sign-on-tokens operators --trusted-proxies 127.0.0.1 --audit-writes")
     eventually(lambda: sh(f"{XCRON} task create --id t --after 1h --to https://shop.example/"))
     own = {
