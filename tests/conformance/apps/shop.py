@@ -22,8 +22,9 @@ def recipe(file: str, drivers: dict[str, str], edits: dict[str, str]) -> dict[st
     scheme, _, rest = URL.partition(":")
     os.environ["DATABASE_URL"] = f"{scheme}+{drivers[scheme]}:{rest}"
     source, names = example(file), {"__name__": __name__, "TIMERS_OPTIONS": TIMERS_OPTIONS}
-    for old, new in (edits | {"sign_with=": "**TIMERS_OPTIONS, sign_with=", '"release"': '"unused"'}).items():
-        assert old in source
+    common_edits = {", url=": ', **TIMERS_OPTIONS, sign_with="shop", url=', '"release"': '"unused"'}
+    for old, new in (edits | common_edits).items():
+        assert old in source, f"{file} no longer contains {old}"
         source = source.replace(old, new)
     exec(source, names)
     return names
