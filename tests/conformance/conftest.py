@@ -41,6 +41,9 @@ def topics_of(mode: str) -> set[str]:
         topics |= RESTARTS | DRILLS
     if mode == "full" and STACK.gate == DATABASE:
         topics |= server_topics() | {"upgrade"}
+    if mode == "full" and DATABASE == "mysql":
+        # MySQL and MariaDB differ in what ends a waiting statement.
+        topics |= server_topics() & {"stalls"}
     if STACK.offers_batches:
         topics.add("batches")
     if APP == "django":

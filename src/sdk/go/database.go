@@ -104,6 +104,9 @@ func (s session) uncancelled() session {
 }
 
 func (s session) bind(statement string) string {
+	if s.db.dialect == MySQL {
+		return s.withLockWaitHint(statement)
+	}
 	if s.db.dialect != PostgreSQL {
 		return statement
 	}

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"strings"
 	"time"
 
 	"xcron/internal/cutoff"
@@ -117,6 +118,22 @@ func inBackground(work func() error) <-chan error {
 		err = work()
 	}()
 	return result
+}
+
+// withLockWaitHint makes MySQL stop waiting for a table's lock a second after the statement's deadline, because it
+// ignores a closed socket.
+func (s session) withLockWaitHint(statement string) string {
+	limit := callerStatementMax
+	if s.watchdog != nil {
+		limit = ownStepMax
+	}
+
+	switch verb, rest, _ := strings.Cut(statement, " "); verb {
+	case "SELECT", "INSERT", "UPDATE", "DELETE":
+		return fmt.Sprintf("%s /*+ SET_VAR(lock_wait_timeout=%d) */ %s", verb, int(limit.Seconds())+1, rest)
+	default:
+		return statement
+	}
 }
 
 // step runs one statement within its deadline.

@@ -6,7 +6,7 @@
 // transaction's work may go on if the connection comes back to life, but it then ends with an error, and so rolls back.
 import { warnOfUncut } from "./connections.js";
 import { DeadlineError, XcronError } from "./errors.js";
-import type { Database, OwnTransaction } from "./sql.js";
+import type { Database, OwnTransaction, Value } from "./sql.js";
 import { endsWithin } from "./util.js";
 
 /** The limit for each step of the SDK's own transactions, such as connecting or a statement. */
@@ -150,14 +150,25 @@ export function supervise<Tx, T>(
 }
 
 /** Runs one of the SDK's statements, with the deadline that applies to `tx`. */
-export function runStatement<Tx>(database: Database<Tx>, tx: Tx, execute: () => unknown): unknown {
-  if (database.dialect === "sqlite") return execute();
+export function runStatement<Tx>(database: Database<Tx>, tx: Tx, statement: string, values: Value[]): unknown {
+  if (database.dialect === "sqlite") return database.query(tx, statement, values);
+
+  const execute = (limitMs: number): unknown =>
+    database.query(tx, database.dialect === "mysql" ? withLockWaitHint(statement, limitMs) : statement, values);
 
   const watchdog = watchdogs.get(tx);
-  if (!watchdog?.isArmed) return withDeadline(execute(), CALLER_STEP_MAX_MS, () => discardTransaction(database, tx));
+  if (!watchdog?.isArmed) {
+    return withDeadline(execute(CALLER_STEP_MAX_MS), CALLER_STEP_MAX_MS, () => discardTransaction(database, tx));
+  }
 
   watchdog.arm();
-  return execute();
+  return execute(watchdog.stepMaxMs);
+}
+
+/** Makes MySQL stop waiting for a table's lock a second after the deadline, because it ignores a closed socket. */
+function withLockWaitHint(statement: string, limitMs: number): string {
+  const hint = `/*+ SET_VAR(lock_wait_timeout=${Math.ceil(limitMs / 1000) + 1}) */`;
+  return statement.replace(/^(SELECT|INSERT|UPDATE|DELETE) /, `$1 ${hint} `);
 }
 
 /** Returns the statement's result. After `limitMs`, it discards the connection and throws instead. */

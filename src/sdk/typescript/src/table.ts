@@ -291,7 +291,7 @@ export class Table<Tx, Row extends Keyed> {
     const text = this.database.dialect === "postgresql" ? statement.replaceAll("?", () => `$${++count}`) : statement;
 
     try {
-      return await runStatement(this.database, tx, () => this.database.query(tx, text, values));
+      return await runStatement(this.database, tx, text, values);
     } catch (error) {
       throw this.explain(error);
     }

@@ -58,7 +58,7 @@ export const STEPS = {
   begin: { text: /BEGIN|START TRANSACTION/i, waitMs: 10_000, error: "did not respond within 10 s" },
   claim: { text: /FOR UPDATE/, waitMs: 10_000, error: "did not respond within 10 s" },
   handler: { text: /INSERT INTO orders/, waitMs: 45_000, error: "transaction is gone" },
-  marker: { text: /DELETE FROM xcron_timers/, waitMs: 10_000, error: "did not respond within 10 s" },
+  marker: { text: /DELETE .*FROM xcron_timers/, waitMs: 10_000, error: "did not respond within 10 s" },
 };
 
 /** Checks that a callback on a silent connection fails, frees its slot, and that a retry does the work once. */

@@ -2,6 +2,7 @@
 
 import inspect
 import itertools
+import math
 import re
 from contextlib import closing
 from typing import Any, Literal
@@ -71,6 +72,12 @@ def _unwrap(connection: Any) -> tuple[Any, Dialect]:
     )
 
 
+def _with_lock_wait_hint(statement: str, deadline_secs: float) -> str:
+    """Makes MySQL stop waiting for a table's lock a second after the deadline, because it ignores a closed socket."""
+    hint = f"/*+ SET_VAR(lock_wait_timeout={math.ceil(deadline_secs) + 1}) */"
+    return re.sub(r"^(SELECT|INSERT|UPDATE|DELETE) ", rf"\1 {hint} ", statement)
+
+
 class Connection:
     """Runs statements through the outermost wrapper of `tx`, so that instrumentation sees them."""
 
@@ -112,6 +119,9 @@ class Connection:
             return self._execute_within(deadline, statement, values)
 
     def _execute_within(self, deadline: Deadline, statement: str, values: Row) -> list[Row]:
+        if self.dialect == "mysql" and math.isfinite(deadline.seconds):
+            statement = _with_lock_wait_hint(statement, deadline.seconds)
+
         deadline.begin_step()
         rows = self._execute(statement, values)
 

@@ -5,6 +5,7 @@ import java.sql.Connection;
 import java.sql.SQLException;
 import java.sql.SQLTransientConnectionException;
 import java.time.Duration;
+import java.util.regex.Pattern;
 
 /**
  * Limits how long a connection waits for each response of its database, until this object is closed. Only
@@ -19,6 +20,7 @@ public final class Deadline implements AutoCloseable {
     /** A statement in the caller's transaction gets longer, because it may wait for a running handler. */
     static final Duration CALLER_STATEMENT = Duration.ofMinutes(1);
     private static final int UNCHANGED = -1;
+    private static final Pattern HINTED_VERB = Pattern.compile("^(SELECT|INSERT|UPDATE|DELETE) ");
 
     /** The database did not respond in time, and the connection is closed. */
     @SuppressWarnings("serial")
@@ -57,6 +59,29 @@ public final class Deadline implements AutoCloseable {
             throws SQLException, E {
         try (Deadline deadline = new Deadline(tx, limit, false)) {
             return deadline.explaining(statements);
+        }
+    }
+
+    /**
+     * Makes MySQL stop waiting for a table's lock a second after the connection's deadline, because it ignores a closed
+     * socket. For other databases, and without a deadline, the statement stays as it is.
+     */
+    static String withLockWaitHint(Connection tx, String sql) throws SQLException {
+        int limitMs = Dialect.of(tx) == Dialect.MYSQL ? networkTimeoutMs(tx) : 0;
+        if (limitMs <= 0) {
+            return sql;
+        }
+
+        String hint = "/*+ SET_VAR(lock_wait_timeout=" + (Math.ceilDiv(limitMs, 1_000) + 1) + ") */";
+        return HINTED_VERB.matcher(sql).replaceFirst("$1 " + hint + " ");
+    }
+
+    private static int networkTimeoutMs(Connection tx) {
+        try {
+            return tx.getNetworkTimeout();
+        } catch (SQLException | UnsupportedOperationException e) {
+            // The driver has no network timeout, so no deadline closes its socket.
+            return 0;
         }
     }
 

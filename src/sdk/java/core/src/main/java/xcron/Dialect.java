@@ -29,8 +29,9 @@ enum Dialect {
 
     /** Runs a statement, and returns the first value of its result, or null. */
     static String execute(Connection tx, String sql) throws SQLException {
+        String hinted = Deadline.withLockWaitHint(tx, sql);
         try (Statement statement = tx.createStatement();
-                ResultSet result = Cancellation.around(tx, () -> statement.execute(sql))
+                ResultSet result = Cancellation.around(tx, () -> statement.execute(hinted))
                         ? statement.getResultSet() : null) {
             return result != null && result.next() ? result.getString(1) : null;
         }

@@ -89,7 +89,7 @@ final class Table<R extends Table.Row> {
     }
 
     Void removeMarker(Connection tx, String id) throws SQLException {
-        try (PreparedStatement statement = tx.prepareStatement("DELETE FROM " + name + " WHERE id = ?")) {
+        try (PreparedStatement statement = prepare(tx, "DELETE FROM " + name + " WHERE id = ?")) {
             statement.setString(1, id);
             if (Cancellation.around(tx, statement::executeUpdate) == 0) {
                 throw new XcronException(RollbackGuard.MESSAGE, null);
@@ -178,7 +178,7 @@ final class Table<R extends Table.Row> {
     /** Updates rows that the transaction has locked. A batch lets the driver save round trips. */
     void updateAll(Connection tx, List<R> rows) throws SQLException {
         String update = "UPDATE " + name + " SET " + String.join(" = ?, ", names) + " = ? WHERE id = ?";
-        try (PreparedStatement statement = tx.prepareStatement(update)) {
+        try (PreparedStatement statement = prepare(tx, update)) {
             for (R row : rows) {
                 bind(statement, row.values());
                 statement.setString(names.size() + 1, row.id());
@@ -225,6 +225,10 @@ final class Table<R extends Table.Row> {
                 : List.of(create + ")", "CREATE INDEX IF NOT EXISTS " + name + "_check ON " + name + " (check_ms)");
     }
 
+    private static PreparedStatement prepare(Connection tx, String sql) throws SQLException {
+        return tx.prepareStatement(Deadline.withLockWaitHint(tx, sql));
+    }
+
     private static void bind(PreparedStatement statement, List<?> values) throws SQLException {
         for (int index = 0; index < values.size(); index++) {
             statement.setObject(index + 1, values.get(index));
@@ -236,7 +240,7 @@ final class Table<R extends Table.Row> {
     }
 
     private <T> List<T> run(Connection tx, String sql, List<?> values, Reader<T> rowReader) throws SQLException {
-        try (PreparedStatement statement = tx.prepareStatement(sql)) {
+        try (PreparedStatement statement = prepare(tx, sql)) {
             bind(statement, values);
             List<T> rows = new ArrayList<>();
             boolean hasResult = Cancellation.around(tx, statement::execute);
