@@ -312,7 +312,7 @@ power_loss() {
     cut_power
     for number in 1 2 3; do
         # The node may have ended by itself, because its disk refuses writes.
-        ! is_running "$number" || signal_node "$number" KILL
+        signal_if_running "$number" KILL
         await_end "$number" "$KILL_SECS"
     done
     mount_disks

@@ -74,12 +74,15 @@ signal_node() {
     kill -s "$2" "$pid" 2>/dev/null || [ -z "$(node_pid "$1")" ] || fail "signal $2 cannot be sent to node $1"
 }
 
-# Resumes node $1, if it still runs.
-wake_node() {
+# Sends signal $2 to node $1, which may have ended already, or end at any moment.
+signal_if_running() {
     local pid
     pid=$(node_pid "$1")
-    [ -z "$pid" ] || kill -s CONT "$pid" 2>/dev/null || true
+    [ -z "$pid" ] || kill -s "$2" "$pid" 2>/dev/null || true
 }
+
+# Resumes node $1, if it still runs.
+wake_node() { signal_if_running "$1" CONT; }
 
 # Waits up to $2 seconds until node $1 has ended.
 await_end() {
