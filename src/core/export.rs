@@ -326,7 +326,7 @@ fn go_on(schedule: &mut Schedule, created_ms: u64, begun: u64) {
     }
 }
 
-/// The [`line()`] of a task as exactly one line of text, with its end.
+/// The `line` of a task as exactly one line of text, with its end.
 pub fn text(task: &Task, state: &TaskState, known_at_ms: Option<u64>) -> Result<String, serde_json::Error> {
     Ok(escaped_json(&serde_json::to_string(&line(task, state, known_at_ms)?)?) + "\n")
 }

@@ -2,16 +2,16 @@
 //!
 //! Replicas stop at different positions of their log, and a backup replays entries years later, yet all must compute
 //! the same bytes. So an entry must always apply by the rules under which it was written, and only a logged operation
-//! may change a group's rules. A group begins with the rules of 0.1.0. Each later [`ApplyRule`] is turned on by the first
+//! may change a group's rules. A group begins with the rules of 0.1.0. Each later `ApplyRule` is turned on by the first
 //! operation that the releases before it cannot read, which writes a marker row. Nothing turns a rule off.
 //!
 //! | Rule | Since | Without it |
 //! |---|---|---|
-//! | [`ApplyRule::ListRuns`] | 0.2.0 | Outcomes are neither listed nor counted, and raise no alerts |
-//! | [`ApplyRule::TrackRuns`] | 0.3.0 | Tasks have no [`crate::task::tracking`], and output has no quota |
-//! | [`ApplyRule::KeepLedgers`] | 0.4.0 | A period ledger has no metadata, and is discarded when its task loses `period` |
-//! | [`ApplyRule::KeepCauses`] | 0.5.0 | The response that explains an open failure is evicted like any other |
-//! | [`ApplyRule::KeepWork`] | 0.7.0 | Open failures are forgotten after a time, or when there are many. Lost runs leave no failure. A late extension of a calendar counts only from its time. A running job ignores the heartbeat that a later report declares. A task with an owner expires while its schedule has runs left. A finished task expires before the end of its `history`. Missed periods are never in doubt. The list of runs does not record repairs |
+//! | `ApplyRule::ListRuns` | 0.2.0 | Outcomes are neither listed nor counted, and raise no alerts |
+//! | `ApplyRule::TrackRuns` | 0.3.0 | Tasks have no [`crate::task::tracking`], and output has no quota |
+//! | `ApplyRule::KeepLedgers` | 0.4.0 | A period ledger has no metadata, and is discarded when its task loses `period` |
+//! | `ApplyRule::KeepCauses` | 0.5.0 | The response that explains an open failure is evicted like any other |
+//! | `ApplyRule::KeepWork` | 0.7.0 | Open failures are forgotten after a time, or when there are many. Lost runs leave no failure. A late extension of a calendar counts only from its time. A running job ignores the heartbeat that a later report declares. A task with an owner expires while its schedule has runs left. A finished task expires before the end of its `history`. Missed periods are never in doubt. The list of runs does not record repairs |
 //!
 //! Every leader turns the rules of the previous release on in its [first entry](first_entry_of_leader), and the last
 //! rule as soon as every node runs this release. Code that decides, proposes or reads on a leader asks only

@@ -21,7 +21,7 @@ pub struct Mixed {
 /// Instants at which nothing is due.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Excluded {
-    /// Whenever the clocks of its zone show a time that matches. Made by [`Cron::covering`].
+    /// Whenever the clocks of its zone show a time that matches. Made by [`Cron::covering_in`].
     Cron(Cron),
     Span {
         /// Milliseconds since the Unix epoch.

@@ -54,7 +54,7 @@ impl DuplicateNode {
 }
 
 /// The cluster as this node knows it. The information is only a hint and never decides anything. Dead members are kept
-/// for [`super::DEAD_GRACE`].
+/// for `DEAD_GRACE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterView {
     /// This node.

@@ -1,6 +1,6 @@
 //! A recurring task's record of its edits, and rollbacks (doc/reference/tasks.md#revisions).
 //!
-//! The leader describes an edit with [`of_edit`], and logs the result in the same operation as the edit. A rollback is an
+//! The leader describes an edit with `of_edit`, and logs the result in the same operation as the edit. A rollback is an
 //! ordinary write-back of the definition from [`Revisions::rollback`].
 //!
 //! The record has no secrets, so a rollback keeps the task's present ones. Keeping old values was rejected: undoing a

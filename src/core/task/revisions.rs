@@ -1,6 +1,6 @@
 //! The edits that a recurring task remembers, in one auxiliary row. `features/revisions.rs` builds and reads its entries.
 //!
-//! These types are stored, so their encoding is frozen. So are the limits of [`Revisions::add`], which replicas apply.
+//! These types are stored, so their encoding is frozen. So are the limits of `Revisions::add`, which replicas apply.
 
 use serde::{Deserialize, Serialize};
 

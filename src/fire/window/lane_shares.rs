@@ -206,7 +206,7 @@ impl LaneShares {
 impl Window {
     /// Counts a lane (one flow's in-memory timer queue, identified by the flow's hash) towards its namespace's limit on
     /// lanes. Returns `false` if the limit is reached; the caller must then pass the lane's queued runs to
-    /// [`Self::drop_waiting`].
+    /// `drop_waiting`.
     pub fn admit(&mut self, lane: Target, namespace: &Arc<str>) -> bool {
         // A lane counts once, and only while the dispatcher has taken some of its runs.
         let needs_counting = !self.lane_shares.admitted.contains_key(&lane) && self.lanes.has_taken(lane);

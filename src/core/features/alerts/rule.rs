@@ -11,7 +11,7 @@ use xcron_types::id::DEFAULT;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rule {
     /// The rule matches only tasks that have all of these labels. Also stores the [`RuleOption`]s, so read the labels
-    /// with [`Self::task_labels`].
+    /// with `task_labels`.
     pub labels: BTreeMap<String, String>,
     /// If not empty, the rule matches only these tasks. The ids are sorted and have no namespace prefix.
     pub tasks: Vec<String>,
