@@ -90,6 +90,17 @@ async fn a_repeated_write_has_the_same_result() {
 }
 
 #[tokio::test]
+async fn an_idempotency_key_may_have_text_beyond_ascii() {
+    let place = Place::new();
+    let (_node, client) = start(&place).await;
+    let mut task = tomorrow("", URL);
+    task.id = None;
+    let create = client.tasks().create(&task).idempotency_key("订单-4711");
+    let created = create.clone().await.expect("created");
+    assert_eq!(create.await.expect("repeated"), created);
+}
+
+#[tokio::test]
 async fn a_dry_run_of_an_action_is_rejected_and_not_applied() {
     let place = Place::new();
     let (_node, client) = start(&place).await;

@@ -13,6 +13,7 @@ use crate::harness::client::Client;
 use crate::harness::command::{ends, xcron};
 use crate::harness::namespace::not_run;
 use crate::harness::node::Place;
+use crate::harness::sink::Sink;
 
 const TEXT: &str = "x\u{1b}]0;title\u{7}\u{7f}\u{9b}2J\u{202e}\r\n'$(true)!\\n%s\ty";
 const BODY: &str = "{\"k\":\t\"\u{7f}\u{9b}\u{202e}\\u202e'\\\\\",\r\n\"n\":1.0}";
@@ -64,6 +65,27 @@ fn a_shell_expands_a_word_to_its_text() {
         let word = shell_word(text);
         assert!(!word.contains(is_control), "{word:?}");
         assert_eq!(run(shell, &format!("printf %s {word}")), text.as_bytes());
+    }
+}
+
+#[tokio::test]
+async fn headers_beyond_ascii_reach_the_receiver() {
+    let (place, sink) = (Place::new(), Sink::start().await);
+    let node = place.node().start().await;
+    let content_type = "text/csv; name=\"对账\"";
+    let callback = json!({
+        "url": sink.url("/"),
+        "headers": {"x-shop": "商店"},
+        "body_text": "a,b",
+        "content_type": content_type,
+    });
+    let task = json!({"schedule": {"after": "1s"}, "callback": callback});
+
+    put(&mut node.client(), "a", task.to_string()).await;
+
+    let arrivals = sink.wait_for("a", 1).await;
+    for (name, text) in [("x-shop", "商店"), ("content-type", content_type)] {
+        assert_eq!(arrivals[0].headers[name].as_bytes(), text.as_bytes(), "{name}");
     }
 }
 

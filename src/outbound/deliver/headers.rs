@@ -39,7 +39,10 @@ pub(super) fn task_headers(listed: &Listed) -> Arc<HeaderMap> {
 
 fn parsed(listed: &Listed) -> HeaderMap {
     // Both were checked when the task was created.
-    let parse = |(name, value): &(String, String)| Some((name.parse().ok()?, value.parse().ok()?));
+    let parse = |(name, value): &(String, String)| {
+        // Unlike `parse`, `from_bytes` accepts text beyond ASCII.
+        Some((name.parse().ok()?, HeaderValue::from_bytes(value.as_bytes()).ok()?))
+    };
     let mut headers = HeaderMap::new();
     for (name, value) in listed.iter().filter_map(parse) {
         headers.insert::<HeaderName>(name, value);
