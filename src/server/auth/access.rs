@@ -54,7 +54,7 @@ const REVOKED_INTERVAL: Duration = Duration::from_secs(1);
 /// What the settings say about requests without a token.
 #[derive(Clone, Debug)]
 pub struct AccessRules {
-    /// They may do everything, except that `SecretAccess` guards the secrets.
+    /// Whether requests without a token may do everything. `SecretAccess` still guards the secrets.
     pub is_open: bool,
     /// Most requests of one token, or of one address without a token.
     pub requests_per_second: Option<NonZeroU32>,
