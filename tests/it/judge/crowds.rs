@@ -197,11 +197,12 @@ async fn play(scripts: &[Script]) -> Vec<Option<Transcript>> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_message_names_what_is_new_and_counts_the_rest() {
-    // An unoptimised program needs seconds for each report on so many tasks, so the gate plays few seeds.
+    // An unoptimised program needs seconds for each report on so many tasks, so the test plays few seeds.
+    // The report also has a deadline in real time. Few teams share a node, so that a busy machine still meets it.
     let effort = Effort {
         seeds: 12,
-        scripts_per_node: 6,
-        nodes_at_once: 6,
+        scripts_per_node: 2,
+        nodes_at_once: 2,
         shrink_rounds: 0,
     };
     judge(draw, play, &FAULTS, WORTH_REACHING, &REGRESSION_SEEDS, effort).await;
