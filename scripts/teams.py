@@ -88,12 +88,21 @@ class Receiver(asyncio.Protocol):
                 self.transport.write(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")
 
 
-def receivers(count: int, fires: list[tuple[float, float]]) -> list[str]:
+def receive(sockets: list[socket.socket], fires: list[tuple[float, float]]) -> None:
     loop = asyncio.new_event_loop()
-    sockets = [socket.create_server((RECEIVERS, 0), backlog=4096) for _ in range(count)]
     for listening in sockets:
         loop.run_until_complete(loop.create_server(lambda: Receiver(fires), sock=listening, backlog=4096))
-    threading.Thread(target=loop.run_forever, daemon=True).start()
+    loop.run_forever()
+
+
+def receivers(count: int, fires: list[tuple[float, float]]) -> list[str]:
+    """Returns team b's URL, and then team a's.
+
+    Team a's receivers get their own process, because accepting its thousands of connections would delay team b's timestamps.
+    """
+    sockets = [socket.create_server((RECEIVERS, 0), backlog=4096) for _ in range(count)]
+    multiprocessing.get_context("spawn").Process(target=receive, args=(sockets[1:], []), daemon=True).start()
+    threading.Thread(target=receive, args=(sockets[:1], fires), daemon=True).start()
     return [f"http://{RECEIVERS}:{listening.getsockname()[1]}" for listening in sockets]
 
 
