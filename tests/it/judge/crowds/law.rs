@@ -260,17 +260,16 @@ impl Team {
             .tasks
             .values()
             .any(|task| task.is_accepted && task.is_troubled(self.now - 1));
-        let is_true_at_tick = if totals.contains("at least") {
+        let is_true = if totals.contains("at least") {
             count <= most
         } else if is_repairing {
             (fewest..=most).contains(&count)
         } else {
-            [fewest, most].contains(&count)
+            // A review can also come between a restore and the next tick, and is heard before or after that tick begins.
+            let after_restore = [Some((self.now - 1, count)), Some((self.now, count))];
+            [fewest, most].contains(&count) || after_restore.contains(&self.restore)
         };
-
-        // A review can also come between a restore and the next tick, and is heard before or after that tick begins.
-        let after_restore = [Some((self.now - 1, count)), Some((self.now, count))];
-        if !is_true_at_tick && !after_restore.contains(&self.restore) {
+        if !is_true {
             self.fail(WRONG_COUNT, format_args!("{count} instead of {fewest} to {most}"));
         }
 
@@ -361,8 +360,7 @@ impl Team {
         let mut known = Vec::new();
         let mut new = Vec::new();
         for task in self.tasks.values() {
-            // A review right after a restore names a task before the tick at which that task is troubled.
-            if task.troubled_from < self.now || task.is_named {
+            if task.troubled_from < self.now {
                 known.push(cause_of(task));
             } else if task.is_troubled(self.now) {
                 new.push(cause_of(task));
