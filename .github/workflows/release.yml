@@ -1,4 +1,4 @@
-# For a tag such as v0.7.0, builds the archives, packages and images, and attaches them to a draft release with their checksums.
+# For a tag such as v0.8.0, builds the archives, packages and images, and attaches them to a draft release with their checksums.
 name: Release
 
 on:

@@ -1,5 +1,5 @@
-# From the root of the repository: docker build -f scripts/deploy/Dockerfile --build-arg XCRON_COMMIT=$(git rev-parse --short HEAD) -t xcron:0.7.0 .
-# To try it: docker run -p 127.0.0.1:8000:8000 -v xcron:/var/lib/xcron xcron:0.7.0 serve --allow-remote --public-url http://127.0.0.1:8000
+# From the root of the repository: docker build -f scripts/deploy/Dockerfile --build-arg XCRON_COMMIT=$(git rev-parse --short HEAD) -t xcron:0.8.0 .
+# To try it: docker run -p 127.0.0.1:8000:8000 -v xcron:/var/lib/xcron xcron:0.8.0 serve --allow-remote --public-url http://127.0.0.1:8000
 FROM rust:1.100-bookworm AS build
 WORKDIR /build
 COPY . .

@@ -31,7 +31,7 @@ spec:
             seccompProfile: {type: RuntimeDefault}
           containers:
             - name: backup
-              image: xcron:0.7.0
+              image: xcron:0.8.0
               args: [backup, create, "$(BACKUP_LOCATION)", --keep, "7", --key-file, /etc/xcron/backup.key]
               envFrom:
                 - secretRef: {name: xcron-backup}

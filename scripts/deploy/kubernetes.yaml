@@ -65,7 +65,7 @@ spec:
                 matchLabels: {app: xcron}
       containers:
         - name: xcron
-          image: xcron:0.7.0
+          image: xcron:0.8.0
           env:
             # A pod that returns with an empty volume replaces the node that had its name.
             - name: XCRON_NAME

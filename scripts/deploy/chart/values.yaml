@@ -1,5 +1,5 @@
 # doc/operate/kubernetes.md explains the chart.
-image: xcron:0.7.0
+image: xcron:0.8.0
 imagePullSecrets: []
 # Lower it only through Helm, which drains the last pods first.
 replicas: 3

@@ -8,7 +8,7 @@
   </parent>
   <groupId>xcron</groupId>
   <artifactId>xcron-parent</artifactId>
-  <version>0.7.0</version>
+  <version>0.8.0</version>
   <packaging>pom</packaging>
   <description>Client, receiver and transactional timers for xcron, an HTTP timer service</description>
   <licenses><license><name>MIT OR Apache-2.0</name></license></licenses>

@@ -6,8 +6,8 @@ require (
 	github.com/jackc/pgx/v5 v5.14.1
 	github.com/riverqueue/river v0.52.0
 	github.com/riverqueue/river/riverdriver/riverpgxv5 v0.52.0
-	xcron v0.7.0
-	xcron/xcronpgx v0.7.0
+	xcron v0.8.0
+	xcron/xcronpgx v0.8.0
 )
 
 require (

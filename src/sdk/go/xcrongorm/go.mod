@@ -4,7 +4,7 @@ go 1.27.0
 
 require (
 	gorm.io/gorm v1.31.2
-	xcron v0.7.0
+	xcron v0.8.0
 )
 
 require (

@@ -4,7 +4,7 @@ go 1.27.0
 
 require (
 	github.com/jackc/pgx/v5 v5.14.1
-	xcron v0.7.0
+	xcron v0.8.0
 )
 
 require (

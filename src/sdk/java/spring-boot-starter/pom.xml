@@ -3,7 +3,7 @@
   <parent>
     <groupId>xcron</groupId>
     <artifactId>xcron-parent</artifactId>
-    <version>0.7.0</version>
+    <version>0.8.0</version>
   </parent>
   <artifactId>xcron-spring-boot-starter</artifactId>
   <dependencies>

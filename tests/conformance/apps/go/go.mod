@@ -11,9 +11,9 @@ require (
 	gorm.io/driver/postgres v1.6.3
 	gorm.io/driver/sqlite v1.6.0
 	gorm.io/gorm v1.31.2
-	xcron v0.7.0
-	xcron/xcrongorm v0.7.0
-	xcron/xcronpgx v0.7.0
+	xcron v0.8.0
+	xcron/xcrongorm v0.8.0
+	xcron/xcronpgx v0.8.0
 )
 
 require (

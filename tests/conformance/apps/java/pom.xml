@@ -13,7 +13,7 @@
     <dependency>
       <groupId>xcron</groupId>
       <artifactId>xcron-spring-boot-starter</artifactId>
-      <version>0.7.0</version>
+      <version>0.8.0</version>
     </dependency>
     <dependency>
       <groupId>org.springframework.boot</groupId>
