@@ -30,6 +30,9 @@ jobs:
         with: {python-version: '3.15'}
       - uses: actions/setup-java@v5
         with: {distribution: temurin, java-version: 25}
+      # Debian's Maven is too old for the Java SDK.
+      - uses: stCarolas/setup-maven@v5
+        with: {maven-version: 3.10.3}
       - uses: mamba-org/setup-micromamba@v3
         with: {init-shell: none, micromamba-binary-path: /usr/local/bin/micromamba}
       - run: rustup component add clippy rustfmt

@@ -7,6 +7,11 @@
   </parent>
   <artifactId>xcron</artifactId>
   <dependencies>
+    <!--
+      Jackson stays at 2. Its JsonNode is in the API (Xcron.get, Xcron.request, Timer.json), and Jackson 3 moves that
+      class to another package, which would break the callers. Spring Boot 3.5 manages only Jackson 2. Spring Boot 4
+      manages both, and they work side by side, because the SDK has its own mapper.
+    -->
     <dependency>
       <groupId>com.fasterxml.jackson.core</groupId>
       <artifactId>jackson-databind</artifactId>
