@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use crate::complain;
-use crate::exit::{CliError, Exit, is_unknown_parameter};
+use crate::exit::{CliError, Exit};
 use crate::online::{Api, Online};
 use crate::output::Show;
 use crate::output::table::{Column, Table, optional};
@@ -117,8 +117,7 @@ impl Args {
                 }
             }
         };
-        let entries = Items::read_with(api.sdk().audit().query(&filter), "entries", self.limit, on_page).await;
-        let entries = entries.map_err(explain_if_not_upgraded)?;
+        let entries = Items::read_with(api.sdk().audit().query(&filter), "entries", self.limit, on_page).await?;
 
         self.show.table(&entries.rows, &ENTRIES)?;
         if entries.has_more {
@@ -130,17 +129,6 @@ impl Args {
         }
         require_all_nodes(&missing_nodes)
     }
-}
-
-fn explain_if_not_upgraded(error: anyhow::Error) -> anyhow::Error {
-    if !is_unknown_parameter(&error) {
-        return error;
-    }
-    let error = CliError::new(
-        Exit::Unavailable,
-        "this node's release cannot list the audit log of all nodes",
-    );
-    error.next("pass the --api of an upgraded node").into()
 }
 
 /// Names the nodes whose entries are missing. Fails unless they have all left the cluster, which nobody can change.

@@ -235,12 +235,6 @@ fn is_tls(error: &(dyn std::error::Error + 'static)) -> bool {
     }
 }
 
-/// Whether a node has refused a query parameter that it does not know.
-pub(crate) fn is_unknown_parameter(error: &anyhow::Error) -> bool {
-    let problem = error.downcast_ref().and_then(Error::problem);
-    problem.is_some_and(|problem| problem.detail.starts_with("unknown parameter"))
-}
-
 #[cfg(test)]
 mod tests {
     use std::time::Duration;

@@ -193,14 +193,9 @@ pub trait Tasks: Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(None)))
     }
 
-    /// The edits that a task remembers. Ask only if the cluster [is upgraded](Self::is_upgraded).
+    /// The edits that a task remembers.
     fn revisions(&self, _id: TaskId) -> BoxFuture<'_, CallResult<Revisions>> {
         Box::pin(std::future::ready(Ok(Revisions::default())))
-    }
-
-    /// Whether a group has recorded that every node runs this release. Unlike gossip, that holds while a node is down.
-    fn is_upgraded(&self) -> bool {
-        true
     }
 
     /// The state of a task, or its tombstone if it is deleted.

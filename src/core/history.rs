@@ -108,7 +108,7 @@ pub fn first_entry_of_leader(group: GroupId, node: NodeId) -> EncodedOps {
     let mut ops = EncodedOps::one(&Op::Lead { node });
     // No rule concerns the directory's group, which has no tasks.
     if group != GroupId::DIRECTORY {
-        ops.push(&Op::Tracking(Box::new(TrackingOp::KeepCauses)));
+        ops.push(&Op::Tracking(Box::new(TrackingOp::KeepWork)));
     }
     ops
 }

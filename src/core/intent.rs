@@ -21,7 +21,6 @@ use crate::task::Definition;
 use crate::task::imported::ImportedState;
 use crate::task::lifecycle::CheckedDelete;
 use crate::task::revisions::Editor;
-use xcron_schedule::period::Unit;
 use xcron_types::failures::OpenRuns;
 use xcron_types::id::{FireId, TaskId};
 use xcron_types::periods::RunPeriod;
@@ -139,15 +138,6 @@ impl Intent {
             Self::Arm(_, _, options) => !options.keeps_run(),
             _ => false,
         }
-    }
-
-    /// Whether this intent carries a definition or a ledger whose periods are hours.
-    pub fn has_hours(&self) -> bool {
-        let unit = match self.bare() {
-            Self::ImportLedger(ledger) => Some(ledger.unit()),
-            _ => self.period().map(|rule| rule.unit),
-        };
-        unit == Some(Unit::Hour)
     }
 
     /// The `period` of the whole definition that this intent sets.

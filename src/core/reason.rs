@@ -240,15 +240,6 @@ impl Reason {
         )
     }
 
-    /// The same reason without its [`Cause`].
-    #[must_use]
-    pub fn without_cause(self) -> Self {
-        match self {
-            Self::None(NoAnswer::Caused(cause)) => Self::None(cause.of()),
-            other => other,
-        }
-    }
-
     /// The name for people, such as `tls (certificate_expired)`.
     pub fn with_cause(self) -> Cow<'static, str> {
         match self.cause() {

@@ -4,12 +4,12 @@
 //! bytes. So each node announces a release by gossip, and may write only what the oldest announced release reads and
 //! applies alike. Each group records the end of an upgrade in its log (`history.rs`).
 
-/// The number of this release, 0.7.0.
-pub const RELEASE: u16 = 7;
+/// The number of this release, 0.8.0.
+pub const RELEASE: u16 = 8;
 /// The oldest release that can share a cluster with this one. A node with `allow_downgrade` announces it.
 pub const PREVIOUS: u16 = RELEASE - 1;
 /// The version of [`PREVIOUS`], for messages.
-pub const PREVIOUS_VERSION: &str = "0.6.0";
+pub const PREVIOUS_VERSION: &str = "0.7.0";
 
 #[cfg(test)]
 mod tests {

@@ -14,7 +14,6 @@ use crate::windows::Windows;
 use xcron_cluster::raft::{Group, Leadership};
 use xcron_cluster::router::LeaderHints;
 use xcron_core::features::jobs::JobWatch;
-use xcron_core::history::is_upgraded;
 use xcron_core::op::tracking::TrackingOp;
 use xcron_core::op::{EncodedOps, Op};
 use xcron_runtime::blocking::Blocking;
@@ -306,9 +305,7 @@ impl GroupFiring {
 
     /// Proposes the removal of these records together, and returns whether the removal was applied.
     async fn propose_expiries(&self, keys: Vec<TaskKey>, at_ms: u64) -> bool {
-        // Until the group is upgraded, `Op::Expire` removes a task with open failures too.
-        let includes_failures =
-            self.dispatcher.expires_open_failures() && is_upgraded(self.group.store().as_ref()).unwrap_or(false);
+        let includes_failures = self.dispatcher.expires_open_failures();
 
         let mut ops = EncodedOps::default();
         for key in keys {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use xcron_core::apply::Tally;
 use xcron_runtime::metrics::buckets::{CALLBACK_SECONDS, LATENESS_SECONDS, WORK_SECONDS};
-use xcron_runtime::metrics::{Counter, Counters, Gauge, Gauges, Histogram, Registry, declare};
+use xcron_runtime::metrics::{Counter, Counters, Gauge, Gauges, Histogram, Registry, SecondsGauge, declare};
 
 declare! {
     /// The metrics of the firing.
@@ -24,8 +24,8 @@ declare! {
         /// Due runs waiting to start: those in memory, plus all in groups without a leader.
         overdue: Gauge = "fires_overdue";
         /// Age of the oldest due run without an outcome, in groups led by this node or without a leader, in
-        /// milliseconds.
-        behind_ms: Gauge = "fires_behind_ms";
+        /// seconds.
+        behind: SecondsGauge = "fires_behind_seconds";
         /// Callback requests in progress.
         in_flight: Gauge = "fires_in_flight";
         /// Due runs that wait for a limit of their flow, their target or this node, or for a paused flow.

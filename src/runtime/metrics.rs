@@ -9,7 +9,7 @@ mod page;
 mod process;
 mod registry;
 
-pub use kinds::{Counter, Counters, Gauge, Gauges, Held, Histogram, Histograms, Labels};
+pub use kinds::{Counter, Counters, Gauge, Gauges, Held, Histogram, Histograms, Labels, SecondsCounter, SecondsGauge};
 pub use page::PageFormat;
 pub use registry::{CONTENT_TYPE, Registry};
 

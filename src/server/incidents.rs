@@ -268,21 +268,16 @@ impl<'a> Review<'a> {
             let update = IncidentUpdate::new(mailbox_id.clone(), new_incidents, notice.as_ref());
             let raft_op = match &notice {
                 Some(notice) if self.keeps_pages(&mailbox) => update.into_op_with_pages(notice, &mailbox),
-                _ => update.into_op(notice.as_ref(), api.directory.is_upgraded()),
+                _ => update.into_op(notice.as_ref()),
             };
             api.alerts.edit_incidents(&mailbox_id.namespace, raft_op).await;
         }
     }
 
-    /// Whether the mailbox's notices come with pages, which the previous release cannot read.
+    /// Whether the mailbox's notices come with pages.
     fn keeps_pages(&self, mailbox: &Mailbox) -> bool {
-        let Some(channel) = self.directory.channels.get(&mailbox.id.channel_key()) else {
-            return false;
-        };
-        // A pager or a stored page proves the upgrade, even while this node has not heard from all others.
-        let is_upgraded =
-            channel.kind == ChannelKind::Pagerduty || !mailbox.pages.is_empty() || self.api.directory.is_upgraded();
-        gets_pages(channel.kind) && is_upgraded
+        let channel = self.directory.channels.get(&mailbox.id.channel_key());
+        channel.is_some_and(|channel| gets_pages(channel.kind))
     }
 
     /// Reads the cluster's health. Only a rule that covers the whole cluster gets the details about its nodes.

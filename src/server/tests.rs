@@ -145,8 +145,6 @@ pub(crate) struct FakeTasks {
     pub(crate) pause: Duration,
     /// Panic in the handler.
     pub(crate) broken: bool,
-    /// The group has recorded the end of the rolling upgrade.
-    pub(crate) is_upgraded: bool,
     pub(crate) seen: Arc<Seen>,
 }
 
@@ -164,7 +162,7 @@ impl View for FakeTasks {
     }
 
     fn known_rules(&self) -> Option<&KnownRules> {
-        self.is_upgraded.then_some(KnownRules::current())
+        Some(KnownRules::current())
     }
 }
 

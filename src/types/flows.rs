@@ -84,10 +84,6 @@ pub struct Flow {
     /// has responded recently.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub learned: Option<LearnedLimits>,
-    /// True if this flow's limits and pause also apply to the flows `NAME:HANDLER`, and busy responses use up no attempts.
-    /// Present only when you get the flow `timers-HASH` by its name.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub handler_flows: Option<bool>,
     /// The `--owner` of the `xcron apply` that manages it. Omitted if it has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(with = "String")]

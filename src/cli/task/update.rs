@@ -1,13 +1,12 @@
 //! `xcron task update`: sends the given flags as a merge patch.
 
-use crate::exit::{CliError, Exit, is_unknown_parameter, usage};
+use crate::exit::{CliError, Exit, usage};
 use crate::online::Api;
 use crate::output::Show;
 use crate::task::definition::{DefinitionFlags, Reset};
 use crate::task::ids::validate_task_id;
 use crate::task::{body, written};
 use xcron_client::{Error, Request};
-use xcron_core::form::schedule_patch;
 use xcron_types::failures::OpenRuns;
 use xcron_types::json::{Patch, RawJson, is_default};
 use xcron_types::problem::Code;
@@ -117,24 +116,16 @@ struct PendingUpdate<'a> {
 
 impl PendingUpdate<'_> {
     async fn send(&self, api: &Api, show: Show) -> anyhow::Result<()> {
-        let Some(stored) = self
-            .stored
-            .as_ref()
-            .filter(|_| !self.patch.schedule.is_keep() && !self.is_restart)
-        else {
-            return self.send_request(api, show, self.request(api)).await;
-        };
-
-        // A node that is not upgraded would replace the schedule as a whole. It gives itself away by refusing `restart`.
-        let request = self.request(api).param("restart", false);
-        match self.send_request(api, show, request).await {
-            Err(error) if is_unknown_parameter(&error) => {
-                let patch = serde_json::to_string(&self.patch)?;
-                let patch = schedule_patch::spelled_out(&stored.definition.schedule, &patch);
-                self.send_request(api, show, self.request(api).json(patch)).await
-            }
-            result => result,
+        let request = self.request(api);
+        if self.is_dry_run {
+            return written::dry_run(show, request).await;
         }
+
+        let response = request.raw().await?;
+        show.done(self.id, &response.body, &format!("updated {}", self.id))?;
+        written::report_next_run(api, show, self.id).await;
+        written::report_notes(&response.body);
+        Ok(())
     }
 
     fn request(&self, api: &Api) -> Request<TaskRevision> {
@@ -152,18 +143,6 @@ impl PendingUpdate<'_> {
             request = request.restart();
         }
         request
-    }
-
-    async fn send_request(&self, api: &Api, show: Show, request: Request<TaskRevision>) -> anyhow::Result<()> {
-        if self.is_dry_run {
-            return written::dry_run(show, request).await;
-        }
-
-        let response = request.raw().await?;
-        show.done(self.id, &response.body, &format!("updated {}", self.id))?;
-        written::report_next_run(api, show, self.id).await;
-        written::report_notes(&response.body);
-        Ok(())
     }
 }
 

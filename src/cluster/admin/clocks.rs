@@ -79,7 +79,7 @@ impl Cluster {
         let is_wrong = |offset: &Offset| is_right && certain_ms(offset).unsigned_abs() > CLOCK_OFFSET_MS_MAX;
         let wrong = offsets.iter().filter(|(_, offset)| is_wrong(offset));
         trusted_clock.found_wrong(wrong.map(|(node, _)| *node).collect());
-        self.0.metrics.clock_offset_ms.set(offset_ms);
+        self.0.metrics.clock_offset.set_millis(offset_ms);
         if view.own().facts.clock_offset_ms != offset_ms {
             self.gossip_facts(|facts| facts.clock_offset_ms = offset_ms);
         }

@@ -1,14 +1,14 @@
 //! The metrics of a node's part in the cluster.
 
-use xcron_runtime::metrics::{Gauge, declare};
+use xcron_runtime::metrics::{Gauge, SecondsGauge, declare};
 
 declare! {
     /// The metrics of a node's part in the cluster.
     pub struct Metrics {
         /// Nodes that are alive according to gossip, including this one.
         nodes_alive: Gauge = "nodes_alive";
-        /// Offset of this node's wall clock from the median of its peers, in milliseconds.
-        clock_offset_ms: Gauge = "clock_offset_ms";
+        /// Offset of this node's wall clock from the median of its peers, in seconds.
+        clock_offset: SecondsGauge = "clock_offset_seconds";
         /// 1 while runs are held after a large, unconfirmed wall clock jump.
         clock_held: Gauge = "clock_held";
         /// 1 while only the reserve of the disk is free.

@@ -27,9 +27,6 @@ const BUFFER_BYTES: usize = DATAGRAM_BYTES_MAX + 1;
 const RECEIVE_ERRORS_MAX: u32 = 20;
 /// Pause after an error, so that a broken socket does not use a whole CPU core.
 const RECEIVE_ERROR_PAUSE: Duration = Duration::from_millis(50);
-/// Follows every message, to tell the receiver that this node joins pieces. The previous release sends no pieces
-/// without it.
-const JOINS_PIECES: u8 = 1;
 
 /// Opens datagram sockets and resolves names.
 pub trait Network: Debug + Send + Sync + 'static {
@@ -115,8 +112,7 @@ struct SealedSocket {
 impl Socket for SealedSocket {
     /// Never returns an error: gossip repeats lost messages itself, and chitchat would log every error.
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
-        let mut message = message.serialize_to_vec();
-        message.push(JOINS_PIECES);
+        let message = message.serialize_to_vec();
         let message = self.retired.lock().remove_from(&message).unwrap_or(message);
 
         let needs_pieces = message.len() > UNSPLIT_BYTES_MAX;

@@ -20,7 +20,6 @@ use xcron_core::features::alerts::rules::{RuleSet, home_of};
 use xcron_core::features::alerts::shared::SharedOp;
 use xcron_core::op::alert::AlertOp;
 use xcron_core::op::{Op, Reply};
-use xcron_core::release::RELEASE;
 use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::id::GroupId;
 
@@ -224,7 +223,6 @@ impl AlertCalls for Router {
     fn ask_for_slot(&self, request: SlotRequest) -> BoxFuture<'_, Duration> {
         Box::pin(async move {
             if request.is_shared()
-                && self.0.hints.release() >= RELEASE
                 && let Ok(wait_ms) = self.call(AskForSlot(request)).await
             {
                 return Duration::from_millis(wait_ms);

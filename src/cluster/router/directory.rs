@@ -83,11 +83,6 @@ pub trait DirectoryCalls: Send + Sync + 'static {
 
     /// Whether the leader of the directory has answered within [`DIRECTORY_STALE_MS_MAX`](xcron_types::limits::DIRECTORY_STALE_MS_MAX).
     fn is_confirmed(&self) -> bool;
-
-    /// Whether every node is known to run this release, so that the directory may get what only this release reads.
-    fn is_upgraded(&self) -> bool {
-        true
-    }
 }
 
 /// This node's copy of the directory.
@@ -222,12 +217,6 @@ fn no_leader() -> Failed {
 }
 
 impl DirectoryCalls for DirectoryFollower {
-    fn is_upgraded(&self) -> bool {
-        let hints = &self.router.0.hints;
-        let knows_replicas = |group: crate::raft::Group| group.members().members.keys().all(|node| hints.knows(*node));
-        hints.release() >= xcron_core::release::RELEASE && self.router.groups().iter().all(knows_replicas)
-    }
-
     fn edit(&self, edit: Edit) -> BoxFuture<'_, CallResult<()>> {
         Box::pin(async move {
             let _turn = self.turns.take(None, &edit).await;

@@ -145,7 +145,7 @@ pub(super) enum JobsReply {
         late: bool,
         fence: u64,
     },
-    /// Nothing was done, because the group cannot record claims yet. Only a leader of the previous release replies so.
+    /// Never sent. It keeps the position of the next variant.
     ClaimsUnsupported,
     Raised,
 }

@@ -41,7 +41,8 @@ requests! { |replicas, group|
         to: (Route::Linearizable, id.key()),
         serve: read_periods(group, id, query, replicas.0.clock.wall_ms())?,
     }
-    /// Like [`AskParent`], while some node may not know that request.
+    /// Like [`AskParent`]. Only a node of the previous release sends it, until that node sees its own upgrade as complete.
+    #[expect(dead_code, reason = "this release only serves it")]
     AskParentByDate(question: DateQuery) -> Option<Unmet> {
         wire: ([30, 1], [22, 1]),
         to: (Route::Linearizable, question.parent),
@@ -173,14 +174,9 @@ fn parents_defined_by(writes: &[Request]) -> ParentCache {
     cache
 }
 
-/// Whether [`Router::check_periods_of_all`] may refuse this write.
-pub(super) fn must_check_periods(request: &Request) -> bool {
-    request.intent.has_hours() || must_check_parents(request)
-}
-
 /// Whether a write names parent tasks that must be validated. Imports are exempt, because an export may list a child
 /// before its parent.
-fn must_check_parents(request: &Request) -> bool {
+pub(super) fn must_check_parents(request: &Request) -> bool {
     if let Intent::Create(new) | Intent::Put(new, _) = request.intent.bare()
         && let Some(rule) = &new.period
         && rule.is_imported()
@@ -264,25 +260,18 @@ impl Router {
     /// succeeded or was marked as resolved. Returns `Some(None)` if it has, `Some(Some(_))` with the obstacle if it has
     /// not, and `None` if its group does not respond.
     pub fn ask_parent(&self, question: ParentQuery) -> BoxFuture<'_, Option<Option<Unmet>>> {
-        Box::pin(async move {
-            match question.dates_only() {
-                Some(dates) if !self.is_cluster_upgraded() => self.call(AskParentByDate(dates)).await.ok(),
-                _ => self.call(AskParent(question)).await.ok(),
-            }
-        })
+        Box::pin(async move { self.call(AskParent(question)).await.ok() })
     }
 
     /// Validates the parent tasks that each of `writes` names, and returns one result per write. A parent may be
-    /// created by another write of the same batch. Also refuses hours while a leader may be unable to decode them.
-    pub(super) async fn check_periods_of_all(&self, writes: &[Request]) -> Vec<CallResult<()>> {
+    /// created by another write of the same batch.
+    pub(super) async fn check_parents_of_all(&self, writes: &[Request]) -> Vec<CallResult<()>> {
         // All checks share one cache, so that no ancestor is read twice.
         let mut known_parents = parents_defined_by(writes);
 
         let mut results = Vec::new();
         for write in writes {
-            let result = if write.intent.has_hours() && !self.is_cluster_upgraded() {
-                Err(Failed::Rejected(Rejection::NotUpgraded))
-            } else if must_check_parents(write) {
+            let result = if must_check_parents(write) {
                 self.check_parents(write, &mut known_parents).await
             } else {
                 Ok(())

@@ -116,7 +116,7 @@ impl FoundRuns {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RunList {
     pub found: FoundRuns,
-    /// The current states of the runs that were not delivered, by their index in `found`. Empty during a rolling upgrade.
+    /// The current states of the runs that were not delivered, by their index in `found`.
     pub standings: BTreeMap<usize, RunStanding>,
     pub missing: Vec<Missing>,
 }
@@ -143,7 +143,6 @@ pub(super) fn add_counts(buckets: &mut Buckets, at_ms: u64, counts: ByVerdict) {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RunCounts {
     pub buckets: Buckets,
-    /// Empty during a rolling upgrade.
     pub changes: StateChanges,
     pub missing: Vec<Missing>,
 }

@@ -9,7 +9,7 @@ use crate::router::details::requests::{ReadBindingLimit, ReadDeletion, ReadRevis
 use crate::router::details::{DeletedAt, History};
 use crate::router::fires::Fires;
 use crate::router::pages::Rows;
-use crate::router::periods::must_check_periods;
+use crate::router::periods::must_check_parents;
 use crate::router::reads::{self, ListNamespaceTasks};
 use crate::router::rpc::GroupRequest;
 use crate::router::selection::TaskPageQuery;
@@ -19,14 +19,12 @@ use crate::router::{
 };
 use xcron_core::apply::View;
 use xcron_core::forecast::exact::CountedMinutes;
-use xcron_core::history::is_upgraded;
-use xcron_core::intent::{Intent, Request, Written};
+use xcron_core::intent::{Request, Written};
 use xcron_core::reason::Reason;
-use xcron_core::release::RELEASE;
 use xcron_core::secondary_index::{Facet, FoundBy};
 use xcron_core::target::Target;
 use xcron_core::task::revisions::Revisions;
-use xcron_core::task::{Api, TaskState, TaskView};
+use xcron_core::task::{TaskState, TaskView};
 use xcron_runtime::boxed::pin_in_place;
 use xcron_types::id::{GroupId, Namespace, TaskId};
 use xcron_types::ledgers::RetiredLedger;
@@ -50,17 +48,9 @@ impl Tasks for Router {
     /// Validates the parent tasks that a write names in `needs`, and sends the write to its Raft group.
     ///
     /// The rare steps are boxed, so that the future of an ordinary write stays small.
-    fn write(&self, mut request: Request) -> BoxFuture<'_, CallResult<Written>> {
-        if let Intent::Create(task) = &mut request.intent
-            && task.unexpected_api == Some(Api::Original)
-            && !self.is_cluster_upgraded()
-        {
-            // Some node cannot read that mark yet.
-            task.unexpected_api = None;
-        }
-
+    fn write(&self, request: Request) -> BoxFuture<'_, CallResult<Written>> {
         pin_in_place(|| async move {
-            if must_check_periods(&request) {
+            if must_check_parents(&request) {
                 Box::pin(self.check_needs(&request)).await?;
             }
 
@@ -82,7 +72,7 @@ impl Tasks for Router {
     /// The rare steps are boxed, so that the future of an ordinary batch stays small.
     fn write_all<'r>(&'r self, requests: &'r [Request]) -> BoxFuture<'r, Vec<CallResult<Written>>> {
         Box::pin(async move {
-            let mut results = if requests.iter().any(must_check_periods) {
+            let mut results = if requests.iter().any(must_check_parents) {
                 Box::pin(self.route_writes_with_valid_parents(requests)).await
             } else {
                 // `route_writes` skips each write that has an error at its index in this list. So an empty list sends
@@ -195,10 +185,6 @@ impl Tasks for Router {
         Box::pin(self.call(ReadRevisions(id)))
     }
 
-    fn is_upgraded(&self) -> bool {
-        self.is_cluster_upgraded()
-    }
-
     fn stored_state(&self, id: TaskId) -> BoxFuture<'_, CallResult<Option<TaskState>>> {
         Box::pin(self.stored_state(id))
     }
@@ -234,7 +220,7 @@ impl Tasks for Router {
     }
 
     fn check_needs<'r>(&'r self, request: &'r Request) -> BoxFuture<'r, CallResult<()>> {
-        Box::pin(async { self.check_periods_of_all(slice::from_ref(request)).await.remove(0) })
+        Box::pin(async { self.check_parents_of_all(slice::from_ref(request)).await.remove(0) })
     }
 
     fn group_count(&self) -> u16 {
@@ -268,18 +254,10 @@ impl Tasks for Router {
 }
 
 impl Router {
-    /// Whether every node runs this release. Gossip may not know of a node that is down, so a group must confirm it.
-    pub(super) fn is_cluster_upgraded(&self) -> bool {
-        match self.groups().with_tasks().next() {
-            Some(group) => is_upgraded(group.store().as_ref()) == Ok(true),
-            None => self.0.hints.release() >= RELEASE,
-        }
-    }
-
     /// Validates the parent tasks of each write, and sends the writes that pass to their Raft groups. Returns one
     /// result per write, which is the validation's error for a write that has not passed.
     async fn route_writes_with_valid_parents(&self, requests: &[Request]) -> Vec<CallResult<Written>> {
-        let validation_results = self.check_periods_of_all(requests).await;
+        let validation_results = self.check_parents_of_all(requests).await;
         self.route_writes(requests, &validation_results).await
     }
 

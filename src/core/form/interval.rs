@@ -5,7 +5,7 @@
 
 use crate::task::{Definition, Schedule};
 use xcron_schedule::{LocalClock, LocalStep};
-use xcron_types::json::{Duration, Fault, Interval, Invalid};
+use xcron_types::json::{Duration, Interval};
 
 /// Shows an interval of elapsed time. It is shown in days unless calendar days in `zone` would differ.
 pub(super) fn show_exact(interval_ms: u64, zone: Option<&str>) -> Interval {
@@ -70,25 +70,4 @@ pub(super) fn keep_calendar_days(new: &mut Definition, stored: &Definition) {
     if new.bounds.timezone == stored.bounds.timezone && as_exact(&stored.schedule).as_ref() == Some(&new.schedule) {
         new.schedule.clone_from(&stored.schedule);
     }
-}
-
-/// Makes `schedule` readable for the previous release, which counts only elapsed time. Fails if that would move a run.
-pub fn for_previous_release(schedule: &mut Schedule) -> Result<(), Invalid> {
-    for entry in schedule.entries_mut() {
-        let Schedule::EveryLocal { timezone, .. } = &*entry else {
-            continue;
-        };
-
-        match as_exact(entry) {
-            Some(exact) if !has_clock_changes(timezone.as_deref()) => *entry = exact,
-            _ => {
-                return Err(Invalid::new(
-                    Fault::BadSchedule,
-                    "`schedule.every` can count calendar days and months only after the last node is upgraded: until \
-                     then, write hours, such as 24h",
-                ));
-            }
-        }
-    }
-    Ok(())
 }

@@ -473,7 +473,6 @@ fn series<'r>(expression: &str, names: &ScheduleNames<'_>, reading: Reading<'r>)
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::form::interval::for_previous_release;
 
     fn schedule(json: &str) -> Result<Schedule, Invalid> {
         from_spec(serde_json::from_str(json).expect("a schedule"), 0).map(|(schedule, _)| schedule)
@@ -494,21 +493,6 @@ mod tests {
         ] {
             let message = schedule(json).expect_err(json).message;
             assert!(message.contains(cause), "{json}: {message}");
-        }
-    }
-
-    #[test]
-    fn the_previous_release_gets_only_intervals_that_it_counts_alike() {
-        for (every, zone, is_accepted) in [
-            ("1d", "Asia/Shanghai", true),
-            ("24h", "Europe/Berlin", true),
-            ("1d", "Europe/Berlin", false),
-            ("1mo", "UTC", false),
-        ] {
-            let json = format!(r#"{{"every":"{every}","timezone":"{zone}","start_at":"2027-01-01"}}"#);
-            let mut schedule = schedule(&json).expect("valid");
-            assert_eq!(for_previous_release(&mut schedule).is_ok(), is_accepted, "{json}");
-            assert_eq!(schedule.has_local_interval(), !is_accepted, "{json}");
         }
     }
 }

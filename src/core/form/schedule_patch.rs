@@ -4,11 +4,10 @@
 //! author left to defaults. So the fields that the patch supersedes are removed from the stored schedule first. For
 //! example, `{"every":"1h"}` removes `cron`, and `{"timezone":"Asia/Tokyo"}` removes the old zone from the exclusions.
 
-use crate::form::json::{fields, value_at};
+use crate::form::json::value_at;
 use crate::form::schedule::{TIMEZONE_DEFAULT, named_zone};
 use xcron_schedule::{LocalClock, split_timezone};
 use xcron_types::instant::Written;
-use xcron_types::json::merge::merge;
 use xcron_types::json::{Interval, Invalid, Patch, ScheduleTime};
 use xcron_types::v1::{Schedule, SchedulePatch};
 
@@ -45,51 +44,6 @@ pub(super) fn base_for(mut stored: Schedule, patch: &str) -> Schedule {
         rule.business_day = None;
     }
     stored
-}
-
-/// Rewrites a task's merge `patch` for a node that replaces a schedule as a whole. Its `schedule` becomes the merged
-/// one, with nulls for what is removed, so the result is valid only for the revision that has the `stored` schedule.
-pub fn spelled_out(stored: &Schedule, patch: &str) -> String {
-    let Some(change) = value_at(patch, "schedule").filter(|change| change.starts_with('{')) else {
-        return patch.to_owned();
-    };
-    let json_of = |schedule: &Schedule| serde_json::to_string(schedule).expect("a schedule always encodes");
-
-    let mut base = base_for(stored.clone(), patch);
-    // Naming `after` would restart the countdown. Such a node refuses the patch instead.
-    base.after = None;
-    let merged = merge(&json_of(&base), change);
-
-    let schedule = with_nulls_for_removed(&json_of(stored), &merged);
-    let members = fields(patch.as_bytes());
-    let members = members.iter().map(|(name, value)| match &**name {
-        "schedule" => member(name, &schedule),
-        _ => member(name, value.get()),
-    });
-    format!("{{{}}}", members.collect::<Vec<_>>().join(","))
-}
-
-/// Adds to the JSON object `new` a null for each member that only `old` has, also in nested objects.
-fn with_nulls_for_removed(old: &str, new: &str) -> String {
-    let old = fields(old.as_bytes());
-    let new = fields(new.as_bytes());
-
-    let mut members = Vec::new();
-    for (name, value) in &new {
-        match old.get(name).filter(|_| value.get().starts_with('{')) {
-            Some(old_value) => members.push(member(name, &with_nulls_for_removed(old_value.get(), value.get()))),
-            None => members.push(member(name, value.get())),
-        }
-    }
-
-    // Another kind of schedule replaces `after` by itself.
-    let removed = old.keys().filter(|name| !new.contains_key(*name) && *name != "after");
-    members.extend(removed.map(|name| member(name, "null")));
-    format!("{{{}}}", members.join(","))
-}
-
-fn member(name: &str, value: &str) -> String {
-    format!("{}:{value}", serde_json::Value::from(name))
 }
 
 /// Adds the way out to an error about an option of the schedule that the task's merge `patch` has left in place.
@@ -237,23 +191,5 @@ fn remove_other_kinds(stored: &mut Schedule, patch: &SchedulePatch) {
     if is_set(&patch.every) && !is_set(&patch.anchor) {
         stored.anchor = old.anchor;
         stored.fixed_delay = old.fixed_delay;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use xcron_types::json::merge::canonical;
-
-    #[test]
-    fn a_patch_that_is_spelled_out_names_what_stays_and_what_goes() {
-        let stored =
-            r#"{"cron":"@daily","timezone":"Asia/Tokyo","jitter":"1s","calendar":{"name":"jp","on_holiday":"next"}}"#;
-        let patch = r#"{"name":null,"schedule":{"jitter":null,"calendar":{"business_day":1}}}"#;
-        let wanted = r#"{"name":null,"schedule":{"cron":"@daily","timezone":"Asia/Tokyo","jitter":null,
-            "calendar":{"name":"jp","on_holiday":null,"business_day":1}}}"#;
-
-        let stored = serde_json::from_str(stored).expect("a schedule");
-        assert_eq!(canonical(&spelled_out(&stored, patch)), canonical(wanted));
     }
 }

@@ -19,7 +19,7 @@ fn rules_after(ops: &[Op<'_>]) -> Vec<ApplyRule> {
 fn the_first_entry_of_a_leader_turns_on_every_rule_that_the_previous_release_has() {
     let entry = crate::op::join([first_entry_of_leader(GroupId(0), 1)].iter());
 
-    assert_eq!(rules_after(&decode(&entry).expect("valid")), ApplyRule::ALL[..4]);
+    assert_eq!(rules_after(&decode(&entry).expect("valid")), ApplyRule::ALL[..5]);
 }
 
 #[test]

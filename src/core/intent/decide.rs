@@ -9,10 +9,8 @@ use std::convert::Infallible;
 
 use crate::apply::View;
 use crate::features::calendars::waits_for_calendar;
-use crate::form::interval::for_previous_release;
 use crate::form::read;
 use crate::form::schedule::{ScheduleError, find_first_due};
-use crate::history::is_upgraded;
 use crate::intent::budget::find_first_due_of_new;
 use crate::intent::{Arming, Condition, Intent, Rejection, Request, Written};
 use crate::op::calendar::SeenCalendar;
@@ -280,46 +278,8 @@ impl<V: View> Decider<'_, V> {
         Decision::Propose(Op::Lifecycle(LifecycleOp::DeleteAgain { key, deletion }), written)
     }
 
-    /// Gives the `definition` that replaces `old` the origins from which its callback has moved.
-    fn with_former_origins<'d>(
-        &self,
-        mut definition: Cow<'d, Definition>,
-        old: &Definition,
-    ) -> Result<Cow<'d, Definition>, Undecided<V::Error>> {
-        let moved_from = moved_from_after_edit(&old.callback, &definition.callback);
-
-        // An import states the origins itself, when it replaces its stand-in.
-        let is_imported = old.callback.moved_from().is_empty() && !definition.callback.moved_from().is_empty();
-        if !is_imported && moved_from != definition.callback.moved_from() {
-            definition.to_mut().callback.set_moved_from(moved_from);
-        }
-        self.readable_by_all(definition)
-    }
-
-    /// The definition to store for a new task. Rejects masked secrets (`***`), because there is no old definition to take
-    /// their values from.
-    fn validated_new_definition(&self, definition: &Definition) -> Result<Definition, Undecided<V::Error>> {
-        Ok(self
-            .readable_by_all(definition_to_store(definition, None)?)?
-            .into_owned())
-    }
-
-    /// Leaves out or refuses what a replica of the previous release could not read, until the upgrade is complete.
-    fn readable_by_all<'d>(
-        &self,
-        mut definition: Cow<'d, Definition>,
-    ) -> Result<Cow<'d, Definition>, Undecided<V::Error>> {
-        if !definition.callback.moved_from().is_empty() && !is_upgraded(self.view).map_err(Undecided::View)? {
-            definition.to_mut().callback.set_moved_from(Vec::new());
-        }
-        if definition.schedule.has_local_interval() && !is_upgraded(self.view).map_err(Undecided::View)? {
-            for_previous_release(&mut definition.to_mut().schedule).map_err(Rejection::Invalid)?;
-        }
-        Ok(definition)
-    }
-
     fn create(&self, definition: &Definition, stamp: Option<Stamp>) -> Decided<V> {
-        let definition = self.readable_by_all(definition_to_store(definition, None)?)?;
+        let definition = definition_to_store(definition, None)?;
         let created_ms = self.created_ms()?;
         let due_ms = self.first_due(&definition, created_ms)?;
         let id = &self.request.id;
@@ -570,6 +530,18 @@ fn created_response(revision: u32) -> Written {
 /// the request again, so the client never gets this decision's response.
 fn update_then_decide_again(update: Op<'static>, state: &TaskState) -> Decision {
     Decision::Propose(update, success_response(state.revision))
+}
+
+/// Gives the `definition` that replaces `old` the origins from which its callback has moved.
+fn with_former_origins<'d>(mut definition: Cow<'d, Definition>, old: &Definition) -> Cow<'d, Definition> {
+    let moved_from = moved_from_after_edit(&old.callback, &definition.callback);
+
+    // An import states the origins itself, when it replaces its stand-in.
+    let is_imported = old.callback.moved_from().is_empty() && !definition.callback.moved_from().is_empty();
+    if !is_imported && moved_from != definition.callback.moved_from() {
+        definition.to_mut().callback.set_moved_from(moved_from);
+    }
+    definition
 }
 
 #[cfg(test)]

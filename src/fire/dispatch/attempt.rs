@@ -67,7 +67,7 @@ impl Dispatcher {
             };
             let attempted = if let Some(reason) = attempt.skip {
                 Ok(self.skip_record(fire, &task, attempt, reason).into())
-            } else if may_overlap(group, fire, &task) {
+            } else if may_overlap(fire, &task) {
                 Box::pin(self.attempt_concurrently(group, fire, &task, attempt)).await
             } else {
                 self.attempt(group, fire, &task, attempt).await

@@ -20,7 +20,6 @@ use crate::dispatch::responses::push_attempt;
 use crate::dispatch::{Dispatcher, Queued};
 use xcron_cluster::raft::Group;
 use xcron_core::due::DueAttempt;
-use xcron_core::history::is_upgraded;
 use xcron_core::op::tracking::TrackingOp;
 use xcron_core::op::{EncodedOps, Op, Reply};
 use xcron_core::task::{FireKey, LiveFire, Phase, TaskState};
@@ -46,10 +45,10 @@ struct Flights<'a> {
 }
 
 /// Whether later runs may start while this one is in flight.
-pub(super) fn may_overlap(group: &Group, run: Queued, task: &LoadedTask) -> bool {
+pub(super) fn may_overlap(run: Queued, task: &LoadedTask) -> bool {
     // An at-most-once task has one claim at a time, and a long job does not keep its request open.
     let is_plain = !run.is_result && !task.at_most_once && task.job.is_none();
-    task.rules.is_concurrent && is_plain && is_upgraded(group.store().as_ref()) == Ok(true)
+    task.rules.is_concurrent && is_plain
 }
 
 /// Whether this node may start runs under the leadership in which `run` began.

@@ -4,7 +4,6 @@ use crate::dispatch::Dispatcher;
 use crate::dispatch::loaded_task::LoadedTask;
 use crate::dispatch::read::Step;
 use xcron_cluster::raft::Group;
-use xcron_core::history::is_upgraded;
 use xcron_core::op::Op;
 use xcron_core::op::calendar::Preconditions;
 use xcron_core::task::{Task, TaskState};
@@ -19,12 +18,6 @@ impl Dispatcher {
         list_lost_runs: impl Fn(&Task, &TaskState) -> Option<Op<'static>> + Send + 'static,
     ) -> Option<Step> {
         let stored = task.stored_task.as_deref()?;
-        match is_upgraded(group.store().as_ref()) {
-            Ok(true) => {}
-            Ok(false) => return None,
-            Err(_) => return Some(Step::retry_later()),
-        }
-
         let input = (stored, &task.state);
         let mut op = self
             .searches()

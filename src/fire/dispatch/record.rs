@@ -86,7 +86,7 @@ impl Dispatcher {
             result,
             is_sent,
             took_ms: Some(ended.took_ms),
-            ..report_of(fire, task, attempt, stored_reason(group, answer.reason()), at_ms)
+            ..report_of(fire, task, attempt, answer.reason(), at_ms)
         };
         let has_failed = matches!(result, AttemptResult::Failed | AttemptResult::Stop) || task.state.has_failures();
         // A task that a 410 has ended waits for a person, even after its failed run was retried.
@@ -346,14 +346,6 @@ impl Dispatcher {
             tokio::time::sleep(PROPOSE_AGAIN_DELAY).await;
         }
     }
-}
-
-/// Leaves out a cause that puts the run in doubt until every replica knows it, because it changes how the outcome applies.
-fn stored_reason(group: &Group, reason: Reason) -> Reason {
-    if reason.is_incomplete_success() && !xcron_core::history::is_upgraded(group.store().as_ref()).unwrap_or(false) {
-        return reason.without_cause();
-    }
-    reason
 }
 
 /// Whether this answer accepts a job, if the task has `completion`.

@@ -3,6 +3,7 @@
 
 use std::fmt::Debug;
 use std::hash::Hash;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use prometheus_client::encoding::EncodeLabelSet;
@@ -81,6 +82,49 @@ pub struct Held(gauge::Gauge);
 impl Drop for Held {
     fn drop(&mut self) {
         self.0.dec();
+    }
+}
+
+/// A total of durations, in seconds. The encoder adds `_total` to its name.
+#[derive(Clone, Debug)]
+pub struct SecondsCounter(counter::Counter<f64, AtomicU64>);
+
+impl SecondsCounter {
+    pub fn register(registry: &mut Registry, name: &str, help: &str) -> Self {
+        Self(registry.add(name, help, counter::Counter::default()))
+    }
+
+    pub fn add(&self, duration: Duration) {
+        self.0.inc_by(duration.as_secs_f64());
+    }
+
+    pub fn get(&self) -> f64 {
+        self.0.get()
+    }
+}
+
+/// A number of seconds that goes up and down, and may be negative.
+#[derive(Clone, Debug)]
+pub struct SecondsGauge(gauge::Gauge<f64, AtomicU64>);
+
+impl SecondsGauge {
+    pub fn register(registry: &mut Registry, name: &str, help: &str) -> Self {
+        Self(registry.add(name, help, gauge::Gauge::default()))
+    }
+
+    pub fn set(&self, duration: Duration) {
+        self.0.set(duration.as_secs_f64());
+    }
+
+    /// Sets an offset, which a `Duration` cannot express if it is negative.
+    #[expect(clippy::cast_precision_loss, reason = "exact for 285,000 years")]
+    pub fn set_millis(&self, offset_ms: i64) {
+        self.0.set(offset_ms as f64 / 1e3);
+    }
+
+    /// The current value, or zero if that is negative.
+    pub fn get(&self) -> Duration {
+        Duration::try_from_secs_f64(self.0.get()).unwrap_or_default()
     }
 }
 

@@ -23,12 +23,6 @@ const ADVERTISE_KEY: &str = "peer_advertise";
 const FILE_ID: &str = "config";
 const FILE_ENV: &str = "XCRON_CONFIG";
 
-/// A setting that no longer exists. It is refused wherever it is given, because ignoring it would end its protection.
-const REMOVED_KEY: &str = "downgrade_to";
-const REMOVED_STEP: &str = "downgrade_to (XCRON_DOWNGRADE_TO) no longer exists. If it is empty, delete it. Otherwise, first remove it \
-                            and allow_downgrade on every node, and restart each with xcron 0.6.0. Then upgrade, with \
-                            allow_downgrade to keep a downgrade to 0.6.0 possible";
-
 /// The settings from flags and variables, and the path of the file. A command includes it with `#[command(flatten)]`.
 #[derive(Clone, Debug)]
 pub struct Flags {
@@ -71,9 +65,6 @@ pub enum LoadError {
         /// Its text shows the line with a caret.
         error: Box<toml::de::Error>,
     },
-    /// The file has a setting that no longer exists.
-    #[error("{}: {REMOVED_STEP}", path.display())]
-    Removed { path: PathBuf },
     /// A flag or a variable has an invalid value. clap's message names it.
     #[error("{0}")]
     Flag(Box<clap::Error>),
@@ -181,12 +172,7 @@ impl Args for Flags {
             }
             None => arg,
         };
-        let removed = Arg::new(REMOVED_KEY)
-            .long("downgrade-to")
-            .env("XCRON_DOWNGRADE_TO")
-            .hide(true)
-            .value_parser(|_: &str| Err::<String, _>(REMOVED_STEP));
-        let command = command.arg(file).arg(removed).next_help_heading("Settings");
+        let command = command.arg(file).next_help_heading("Settings");
         Config::augment_args(command)
             .mut_args(of_its_key)
             .next_help_heading(None)
@@ -249,9 +235,6 @@ fn read_file(path: &Path) -> Result<(Config, toml::Table), LoadError> {
         error: Box::new(error),
     };
     let table: toml::Table = toml::from_str(&text).map_err(parse_error)?;
-    if table.contains_key(REMOVED_KEY) {
-        return Err(LoadError::Removed { path: path.to_owned() });
-    }
     let mut config: Config = toml::from_str(&text).map_err(parse_error)?;
     config.peer_name = peer_name(table.get(ADVERTISE_KEY).and_then(toml::Value::as_str));
     Ok((config, table))

@@ -37,23 +37,6 @@ fn defaults_are_valid_and_loopback() {
 }
 
 #[test]
-fn a_removed_setting_in_a_file_names_the_upgrade_step() {
-    let refusal = refusal("downgrade_to = \"\"");
-    assert!(refusal.contains("first remove it"), "{refusal}");
-}
-
-#[test]
-fn a_removed_flag_names_the_upgrade_step() {
-    let command = Flags::augment_args(Command::new("xcron"));
-
-    let refusal = command
-        .try_get_matches_from(["xcron", "--downgrade-to", "1"])
-        .expect_err("removed")
-        .to_string();
-    assert!(refusal.contains("first remove it"), "{refusal}");
-}
-
-#[test]
 fn every_key_is_a_flag_and_a_variable_of_the_same_name() {
     let command = Flags::augment_args(Command::new("xcron"));
     let keys: Vec<String> = values::values(&Config::default())

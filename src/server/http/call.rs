@@ -54,8 +54,11 @@ pub(crate) async fn throttle_creates(api: &ApiState, namespace: &str, items: usi
 fn throttling(api: &ApiState, namespace: &str, items: usize) -> Option<Duration> {
     let wait = api.pace.wait_in(namespace, items, api.clock.monotonic());
     // A timer cannot wait less than a millisecond. The time is not lost: later creates wait for it.
-    let wait_ms = u64::try_from(wait.as_millis()).ok().filter(|ms| *ms > 0)?;
-    api.metrics.give_way_ms.add(wait_ms);
+    if wait < Duration::from_millis(1) {
+        return None;
+    }
+
+    api.metrics.give_way.add(wait);
     Some(wait)
 }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use hyper::StatusCode;
 
 use xcron_runtime::metrics::buckets::API_SECONDS;
-use xcron_runtime::metrics::{Counter, Counters, Gauge, Histogram, Histograms, declare};
+use xcron_runtime::metrics::{Counter, Counters, Gauge, Histogram, Histograms, SecondsCounter, declare};
 
 declare! {
     pub struct Metrics {
@@ -18,10 +18,10 @@ declare! {
         connections: Gauge = "api_connections";
         /// Requests whose response has not started.
         in_flight: Gauge = "api_requests_in_flight";
-        /// Time that batches were throttled for the store, in milliseconds.
-        batch_pause_ms: Counter = "api_batch_pause_ms";
-        /// Time that creates and batches were throttled because runs were late, in milliseconds.
-        give_way_ms: Counter = "api_give_way_ms";
+        /// Time that batches were throttled for the store, in seconds.
+        batch_pause: SecondsCounter = "api_batch_pause_seconds";
+        /// Time that creates and batches were throttled because runs were late, in seconds.
+        give_way: SecondsCounter = "api_give_way_seconds";
         /// Batch items that failed.
         batch_failures: Counter = "api_batch_failures";
         /// Requests refused for their token, their origin or a limit, by HTTP status.

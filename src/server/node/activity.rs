@@ -167,7 +167,7 @@ impl OwnActivity for ActivitySources {
             let mut activity = NodeActivity {
                 disk_free_bytes: value(&self.metrics.space.free),
                 disk_used_bytes: value(&self.metrics.space.used),
-                sync_us: value(&self.metrics.wal.latest_sync_us),
+                sync_us: u64::try_from(self.metrics.wal.latest_sync.get().as_micros()).unwrap_or(u64::MAX),
                 ..self
                     .dispatcher
                     .activity(now_ms, directory.limited_flow_keys(now_ms).into_iter())

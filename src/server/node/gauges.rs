@@ -1,6 +1,7 @@
 //! Sets the gauges that are only computed when somebody asks for `/metrics`. Made by `node.rs`.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -40,7 +41,8 @@ impl GaugeSources {
         fire.overdue
             .set(self.windows.overdue(now_ms) + queued + unserved.overdue);
         let unserved_ms = unserved.oldest_ms.map_or(0, |at_ms| now_ms.saturating_sub(at_ms));
-        fire.behind_ms.set(self.dispatcher.behind_ms(now_ms).max(unserved_ms));
+        let behind_ms = self.dispatcher.behind_ms(now_ms).max(unserved_ms);
+        fire.behind.set(Duration::from_millis(behind_ms));
         self.dispatcher.measure_bursts(now_ms);
         fire.breakers_open.set(self.dispatcher.silent_targets());
         let view = self.view.borrow().clone();

@@ -24,7 +24,7 @@ const STARTUP_MS: u64 = 10_000;
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "Node {node:016x} at {address} (xcron {version}) has not finished the upgrade to {PREVIOUS_VERSION}. Restart it \
-     with xcron {PREVIOUS_VERSION}, and without `allow_downgrade` and `downgrade_to`"
+     with xcron {PREVIOUS_VERSION}, and without `allow_downgrade`"
 )]
 pub struct OutdatedPeer {
     node: NodeId,

@@ -247,9 +247,7 @@ async fn send_examples(years_later: u64) {
         });
         for other in std::iter::once(None).chain(optional.map(Some)) {
             for body in &bodies {
-                let mut tasks = clearing_after(years_later);
-                tasks.is_upgraded = true;
-                let (app, readiness) = app_with(tasks);
+                let (app, readiness) = app_with(clearing_after(years_later));
                 readiness.send_replace(Readiness::Ready);
                 let response = send(&app, example(path, &method, operation, other, body)).await;
                 // A node that serves has a cluster already, and has no operation, deleted task, period, calendar or test clock.

@@ -15,7 +15,6 @@ use crate::http::{
     ApiError, IdempotencyKey, Incoming, Input, Json, NoConditions, Operation, Routes, Signature, TaskInPath, WRITES,
     WithEtag,
 };
-use crate::v1::editor::require_upgrade;
 use crate::v1::started_run;
 use crate::v1::writes::{RETRY_NEEDS_KEY, bind_key_to_request, check_note, error_wording, error_wording_with_advice};
 use crate::{ApiState, Shared};
@@ -116,7 +115,7 @@ async fn run(
 
     let must_identify = request.identify;
     let (audit_change, intent) = if let Some(json) = run_body::given(&request.body)? {
-        check_run_with_body(&api, &request)?;
+        check_run_with_body(&request)?;
         // Bodies stay out of the audit log, because they may have personal data.
         let change = Change::of("run with its own body", &request.note.as_deref().unwrap_or_default());
         (Some(change), Intent::RunWithBody(json.to_owned(), request.note.clone()))
@@ -179,13 +178,13 @@ fn check_run_note(request: &RunPeriod) -> Result<(), ApiError> {
     Ok(())
 }
 
-fn check_run_with_body(api: &ApiState, request: &RunPeriod) -> Result<(), ApiError> {
+fn check_run_with_body(request: &RunPeriod) -> Result<(), ApiError> {
     if request.period.is_some() || [request.again, request.early, request.ignore_needs].contains(&Some(true)) {
         let message =
             "`body` cannot be combined with `period`, `again`, `early` or `ignore_needs`: its run processes no period";
         return Err(malformed(message).into());
     }
-    require_upgrade(api)
+    Ok(())
 }
 
 /// Whether a request without a body sets any option besides `identify`. All of those concern a period, and belong in the

@@ -284,11 +284,6 @@ impl ApiResource for Rule {
             refuse_condition_in_place_of_failures(&rule, &old.when)?;
         }
 
-        if rule.when.is_fallback && !request.api.directory.is_upgraded() {
-            return Err(malformed(
-                "`when.fallback` needs this release on all nodes, without allow_downgrade",
-            ));
-        }
         refuse_cluster_without_incidents(&rule, request)?;
         Ok(rule)
     }

@@ -497,9 +497,7 @@ async fn pause(api: &ApiState, namespace: &Namespace, items: usize) {
     let own = api.tasks.pause_per_write() * u32::try_from(items).unwrap_or(u32::MAX);
     if !own.is_zero() {
         let (pause, _pausing) = api.batches.pause(namespace, own);
-        api.metrics
-            .batch_pause_ms
-            .add(pause.as_millis().try_into().unwrap_or(0));
+        api.metrics.batch_pause.add(pause);
         tokio::time::sleep(pause).await;
     }
     throttle_creates(api, namespace.as_str(), items).await;

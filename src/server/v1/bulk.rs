@@ -120,7 +120,7 @@ async fn bulk(
                 note: request.note.take(),
                 ..editor
             };
-            check_editor(&api, &editor)?;
+            check_editor(&editor)?;
             let updater = Updater::new(&api, &caller, &namespace, &update, &mut filter).await?;
             Action::Update(Box::new(updater), editor)
         }
@@ -257,11 +257,7 @@ async fn preview(
     let counted_ms = newest_ms.clamp(now_ms, now_ms + CLOCKS_APART_MS);
     preview.more = !matching.is_over();
 
-    // The previous release rejects a token with a nonce.
-    let nonce = api
-        .tasks
-        .is_upgraded()
-        .then(|| key.unwrap_or_else(|| random_key(api.entropy.as_ref())));
+    let nonce = key.unwrap_or_else(|| random_key(api.entropy.as_ref()));
     let confirmation = order.confirmation(api.cluster.id(), counted_ms, nonce);
     if key.is_some() {
         let earlier = find_uninterrupted(api, confirmation.operation_id(), &order.namespace).await;

@@ -15,7 +15,7 @@ use crate::v1::resource::{self, ApiResource, Name};
 use crate::v1::{fallback_rule, merge_patch};
 use crate::{ApiState, Shared};
 use xcron_core::directory::resource::Resource;
-use xcron_core::features::alerts::channel::{self, ChannelKind, NotSent, Sent};
+use xcron_core::features::alerts::channel::{self, NotSent, Sent};
 use xcron_core::features::alerts::message::{AlertMessage, EventDigest};
 use xcron_core::features::alerts::pacing::SlotRequest;
 use xcron_core::features::alerts::rows::Delivery;
@@ -26,7 +26,7 @@ use xcron_outbound::channels::Messenger;
 use xcron_storage::header_keys::HeaderKeys;
 use xcron_types::alerts::{Channel, ChannelDefinition, ChannelFailure, ChannelTest, FALLBACK_RULE};
 use xcron_types::id::{FireId, Namespace, TaskKey};
-use xcron_types::json::{Invalid, Timestamp, malformed};
+use xcron_types::json::{Invalid, Timestamp};
 use xcron_types::problem::Code;
 use xcron_types::tasks::EmptyRequest;
 use xcron_types::tokens::Scope;
@@ -250,7 +250,6 @@ impl ApiResource for channel::Channel {
     /// Validates a channel and encrypts its secrets. A secret kept from the stored channel is re-encrypted with the
     /// current key.
     fn from_definition(request: &ResourceRequest, given: ChannelDefinition) -> Result<Self, Invalid> {
-        refuse_kind_during_upgrade(request, given.kind)?;
         let new = read(given, decrypted(request, request.stored_resource().ok()).as_ref())?;
         Ok(request
             .api
@@ -296,18 +295,6 @@ impl ApiResource for channel::Channel {
     fn audit_change(&self) -> Change {
         Change::of(&format!("channel to {}", self.target), &self.show())
     }
-}
-
-/// A node of the previous release would stop at a kind that it cannot read.
-fn refuse_kind_during_upgrade(request: &ResourceRequest, kind: ChannelKind) -> Result<(), Invalid> {
-    let is_new = matches!(kind, ChannelKind::Pagerduty | ChannelKind::Teams | ChannelKind::Discord);
-    let is_in_use = request.directory.channels.values().any(|channel| channel.kind == kind);
-    if is_new && !is_in_use && !request.api.directory.is_upgraded() {
-        return Err(malformed(format!(
-            "a {kind} channel needs this release on every node, without allow_downgrade: complete the upgrade first"
-        )));
-    }
-    Ok(())
 }
 
 fn decrypted(request: &ResourceRequest, sealed: Option<&channel::Channel>) -> Option<channel::Channel> {

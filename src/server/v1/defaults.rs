@@ -6,7 +6,6 @@ use crate::ApiState;
 use crate::http::ApiError;
 use crate::http::call::read_if_exists;
 use xcron_core::form::defaults::Defaults;
-use xcron_core::form::interval::for_previous_release;
 use xcron_core::task::Definition;
 use xcron_types::id::TaskId;
 
@@ -23,13 +22,5 @@ pub(super) async fn complete(
         None => None,
     };
     defaults.apply(definition, stored.as_ref().map(|view| &view.task.definition))?;
-    fit_to_oldest_node(api, definition)
-}
-
-/// During a rolling upgrade, keeps calendar days and months from a leader that could not even read the request.
-pub(super) fn fit_to_oldest_node(api: &ApiState, definition: &mut Definition) -> Result<(), ApiError> {
-    if definition.schedule.has_local_interval() && !api.directory.is_upgraded() {
-        for_previous_release(&mut definition.schedule)?;
-    }
     Ok(())
 }

@@ -19,8 +19,7 @@ pub(super) async fn create_for_channel(request: &ResourceRequest) -> Result<bool
         .rules_of(namespace)
         .any(|(name, _)| name == FALLBACK_RULE);
     let is_needed = is_first && !is_name_taken && !is_replaced(request, std::slice::from_ref(&request.name));
-    // A node of the previous release would take it for a rule about all tasks.
-    if !is_needed || !request.api.directory.is_upgraded() {
+    if !is_needed {
         return Ok(false);
     }
 

@@ -16,7 +16,7 @@ use crate::{ApiState, Shared};
 use xcron_core::activity::{self, FLOW_RATE_SECS};
 use xcron_core::directory::resource::Resource;
 use xcron_core::directory::{Directory, Edit};
-use xcron_core::flow::{self, Pace, flow_key, is_timers_flow, looks_like_host, parts_of};
+use xcron_core::flow::{self, Pace, flow_key, looks_like_host, parts_of};
 use xcron_core::form::side_effects;
 use xcron_core::target::bare_target;
 use xcron_types::flows::{
@@ -110,11 +110,8 @@ async fn get(
     Path(FlowName(name)): Path<FlowName>,
     namespace: Namespace,
 ) -> Result<Json<Flow>, ApiError> {
-    let mut shown = public(&*known(&api)?, &flow_key(&namespace, &name), api.clock.wall_ms());
-    if is_timers_flow(&name) {
-        shown.handler_flows = Some(true);
-    }
-    Ok(Json(shown))
+    let flow = public(&*known(&api)?, &flow_key(&namespace, &name), api.clock.wall_ms());
+    Ok(Json(flow))
 }
 
 static PUT: Operation = Operation {
@@ -233,7 +230,7 @@ async fn pause(
     }
     let at_ms = api.clock.wall_ms();
     if let Some(until) = until {
-        check_end_of_pause(&api, until, at_ms)?;
+        check_end_of_pause(until, at_ms)?;
     }
 
     let pause = flow::FlowPause { at_ms, note };
@@ -245,7 +242,7 @@ async fn pause(
     }
 }
 
-fn check_end_of_pause(api: &ApiState, until: Timestamp, now_ms: u64) -> Result<(), ApiError> {
+fn check_end_of_pause(until: Timestamp, now_ms: u64) -> Result<(), ApiError> {
     if until.as_millis() <= now_ms {
         let now = Timestamp::from_millis(now_ms);
         return Err(ApiError::new(
@@ -255,10 +252,6 @@ fn check_end_of_pause(api: &ApiState, until: Timestamp, now_ms: u64) -> Result<(
     }
     if until.as_millis() - now_ms > PAUSE_DAYS_MAX * 24 * 3_600_000 {
         return Err(must_be("until", format!("at most {PAUSE_DAYS_MAX} days from now")).into());
-    }
-    if !api.directory.is_upgraded() {
-        let message = "`until` needs this release on all nodes, without allow_downgrade: complete the upgrade, or pause without an end";
-        return Err(ApiError::malformed(message));
     }
     Ok(())
 }
@@ -280,13 +273,7 @@ async fn resume(
 ) -> Result<Json<Flow>, ApiError> {
     let call = caller.call(known(&api)?, api, name);
     let at_ms = call.api.clock.wall_ms();
-
-    // The previous release cannot read `ResumeFlow`, and has no pause with an end that would need it.
-    if call.api.directory.is_upgraded() || !call.directory.timed_pauses.is_empty() {
-        edit(call, Default::default(), |key| Edit::ResumeFlow(key, at_ms)).await
-    } else {
-        edit(call, Default::default(), |key| Edit::PauseFlow(key, None)).await
-    }
+    edit(call, Default::default(), |key| Edit::ResumeFlow(key, at_ms)).await
 }
 
 /// Makes the edit, and returns the flow as it is afterwards. A pause is urgent, so this does not read the newest directory first.
@@ -306,7 +293,7 @@ async fn edit(
     let edit = edit(call.resource_key());
     let holds_nothing_back = match &edit {
         Edit::PaceFlow(_, pace) => *pace == Pace::default(),
-        other => matches!(other, Edit::PauseFlow(_, None) | Edit::ResumeFlow(..)),
+        other => matches!(other, Edit::ResumeFlow(..)),
     };
     if is_new && !holds_nothing_back && query.imported != Some(true) {
         refuse_bare_host(&call).await?;

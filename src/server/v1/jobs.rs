@@ -294,7 +294,7 @@ async fn forward_report(api: &ApiState, token: &str, mut request: Incoming) -> R
     Ok(response)
 }
 
-/// The longest silence between its reports that a job declares in a header, which older nodes ignore.
+/// The longest silence between its reports that a job declares in a header.
 fn declared_heartbeat_ms(request: &Incoming) -> Result<Option<u64>, ApiError> {
     let Some(value) = request.parts.headers.get(JOB_HEARTBEAT) else {
         return Ok(None);

@@ -9,7 +9,6 @@ use axum::http::header::HeaderValue;
 
 use crate::ApiState;
 use crate::http::{ApiError, Incoming, Input, JsonBytes, Signature, call};
-use crate::v1::defaults::fit_to_oldest_node;
 use crate::v1::writes::error_wording;
 use xcron_cluster::router::{Consistency, Failed};
 use xcron_core::form::defaults::Defaults;
@@ -107,7 +106,6 @@ impl Replacement {
             let stored = read_stored_definition(api, self.timeout, id).await?;
             defaults.apply(&mut definition, stored.as_ref())?;
         }
-        fit_to_oldest_node(api, &mut definition)?;
         Ok((definition, note))
     }
 }

@@ -15,18 +15,16 @@ use crate::http::{
     ApiError, Conditions, Context, DEFINITIONS, IdempotencyKey, IfMatch, Incoming, Input, Json, JsonBytes, Operation,
     Query, QueryFirst, READS, Routes, Signature, TaskInPath, Upserted, WRITES, WithEtag,
 };
-use crate::v1::defaults::{complete, fit_to_oldest_node};
-use crate::v1::editor::{attributed, check_editor};
+use crate::v1::defaults::complete;
+use crate::v1::editor::check_editor;
 use crate::v1::replacement::Replacement;
 use crate::v1::writes::{
     bind_key_to_request, error_wording, error_wording_with_advice, id_from_key, location, patched_schedule_notes,
     reword_if_id_taken,
 };
 use crate::{ApiState, Shared};
-use xcron_cluster::router::Consistency;
 use xcron_core::form::defaults::Defaults;
-use xcron_core::form::json::value_at;
-use xcron_core::form::{read, schedule_patch, show};
+use xcron_core::form::read;
 use xcron_core::intent::{Condition, Intent, Written};
 use xcron_core::task::revisions::Editor;
 use xcron_types::failures::{DeleteQuery, EditQuery, OpenRuns};
@@ -110,8 +108,6 @@ async fn create(
     if let Some(defaults) = defaults {
         complete(&api, timeout, stable_id.as_ref(), &mut definition, defaults).await?;
     }
-    // The copy of a stored task has no defaults to complete.
-    fit_to_oldest_node(&api, &mut definition)?;
     checks
         .check(&api, timeout, stable_id.as_ref(), &definition.callback)
         .await?;
@@ -287,43 +283,12 @@ async fn update(
             .await?;
     }
 
-    let intent = match (api.directory.is_upgraded(), restarts) {
-        (true, true) => Intent::Restarting(Box::new(Intent::Patch(patch, condition))),
-        (true, false) => Intent::Patch(patch, condition),
-        (false, true) => {
-            let message = "`restart` in a patch needs a cluster whose upgrade is complete: replace the task instead";
-            return Err(ApiError::malformed(message));
-        }
-        (false, false) => Box::pin(patch_for_any_leader(&api, options.timeout, &id, patch, condition)).await?,
-    };
+    let mut intent = Intent::Patch(patch, condition);
+    if restarts {
+        intent = Intent::Restarting(Box::new(intent));
+    }
     let WithEtag(revision, response) = apply_edit(&api, edit_options, id, intent).await?;
     Ok(WithEtag(revision, Json(response.body)))
-}
-
-/// Merges the schedule of a patch on this node, because a leader that is not upgraded would replace it as a whole.
-async fn patch_for_any_leader(
-    api: &ApiState,
-    timeout: Option<Duration>,
-    id: &TaskId,
-    patch: String,
-    condition: Condition,
-) -> Result<Intent, ApiError> {
-    if value_at(&patch, "schedule").is_none() {
-        return Ok(Intent::Patch(patch, condition));
-    }
-
-    let stored = call::show(api, timeout, id.clone(), Consistency::Linearizable, "id").await?;
-    // The leader reports an invalid patch.
-    if let Ok((mut patched, _)) = read::patched(&stored.task.definition, &patch, api.clock.wall_ms()) {
-        fit_to_oldest_node(api, &mut patched)?;
-    }
-
-    let patch = schedule_patch::spelled_out(&show::schedule_spec(&stored.task.definition), &patch);
-    let condition = match condition {
-        Condition::None => Condition::Revision(stored.state.revision),
-        sent => sent,
-    };
-    Ok(Intent::Patch(patch, condition))
 }
 
 static DELETE: Operation = Operation {
@@ -406,9 +371,9 @@ struct EditOptions {
 
 impl EditOptions {
     /// Adds the editor, unless this is a dry run, and the choice for unfinished runs to the `edit`.
-    fn wrap(self, api: &ApiState, mut edit: Intent) -> Intent {
+    fn wrap(self, mut edit: Intent) -> Intent {
         if !self.write.is_dry_run {
-            edit = attributed(api, edit, self.editor);
+            edit = Intent::By(Box::new(edit), Box::new(self.editor));
         }
         match self.open_runs {
             Some(choice) => Intent::WithOpenRuns(Box::new(edit), choice),
@@ -450,8 +415,8 @@ async fn apply_edit(
         idempotency_key,
         is_dry_run,
     } = options.write;
-    check_editor(api, &options.editor)?;
-    let intent = options.wrap(api, intent);
+    check_editor(&options.editor)?;
+    let intent = options.wrap(intent);
     let verb_in_errors = "updated";
     if is_dry_run {
         return Box::pin(dry_run::simulate_write(

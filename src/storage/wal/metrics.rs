@@ -1,7 +1,7 @@
 //! The metrics of the log stream. The writer updates them at every sync.
 
 use xcron_runtime::metrics::buckets::{BATCH_BYTES, BATCH_COUNTS, WORK_SECONDS};
-use xcron_runtime::metrics::{Gauge, Histogram, declare};
+use xcron_runtime::metrics::{Histogram, SecondsGauge, declare};
 
 declare! {
     /// The log stream's metrics.
@@ -12,7 +12,7 @@ declare! {
         batch_bytes: Histogram = "log_batch_bytes", BATCH_BYTES;
         /// Duration of a log sync.
         sync: Histogram = "log_sync_seconds", WORK_SECONDS;
-        /// Duration of the latest log sync, in microseconds.
-        latest_sync_us: Gauge = "log_latest_sync_us";
+        /// Duration of the latest log sync, in seconds.
+        latest_sync: SecondsGauge = "log_latest_sync_seconds";
     }
 }

@@ -324,7 +324,7 @@ impl LogStream {
         self.metrics.batch_jobs.observe_size(self.jobs_unsynced);
         self.metrics.batch_bytes.observe_size(self.bytes_unsynced);
         self.metrics.sync.observe(duration);
-        self.metrics.latest_sync_us.set(duration.as_micros());
+        self.metrics.latest_sync.set(duration);
         (self.jobs_unsynced, self.bytes_unsynced) = (0, 0);
         Ok(())
     }

@@ -189,29 +189,3 @@ async fn the_channels_of_all_namespaces_and_nodes_share_the_limit_of_their_robot
     let elapsed = Duration::from_millis(wall_ms() - began_ms);
     assert!(elapsed >= (TEAMS - 1) * Duration::from_secs(1), "{elapsed:?}");
 }
-
-#[tokio::test(flavor = "multi_thread")]
-async fn the_new_kinds_wait_for_the_end_of_a_rolling_upgrade() {
-    let Some(services) = Services::chats() else { return };
-    let mut cluster = Cluster::start(3).await;
-    cluster.stop(2).await;
-    cluster.spawn_as(2, &cluster.launch_again(2).set_text("allow_downgrade", "true"));
-    cluster.ready(2).await;
-    let put = async |cluster: &Cluster, kind: &str| {
-        let mut client = cluster.client(2);
-        let reply = client.request(Method::PUT, "/v1/channels/c", services.chat(kind).to_string());
-        reply.await.expect("a response")
-    };
-
-    for kind in ["pagerduty", "teams", "discord"] {
-        let refusal = put(&cluster, kind).await.text();
-        assert!(refusal.contains("complete the upgrade first"), "{refusal}");
-    }
-
-    cluster.stop(2).await;
-    cluster.restart(2).await;
-    eventually("the upgrade is complete", async || {
-        put(&cluster, "teams").await.status.is_success().then_some(())
-    })
-    .await;
-}

@@ -1,7 +1,7 @@
 //! Sends the requests for long jobs to the leader of their task.
 
 use crate::peer::BoxFuture;
-use crate::router::call::{NOT_FOUND, Router, unavailable};
+use crate::router::call::{NOT_FOUND, Router};
 use crate::router::details::History;
 use crate::router::details::requests::ReadOpenFailure;
 use crate::router::jobs::serve_output::RunningOutput;
@@ -77,7 +77,6 @@ impl JobCalls for Router {
                 JobsReply::Reported { cancel, late } => (ReportResponse::new(cancel, late), None),
                 // The winner of a claim gets a fencing token, and is never told to cancel the job.
                 JobsReply::ClaimWon { late, fence } => (ReportResponse::new(false, late), Some(fence)),
-                JobsReply::ClaimsUnsupported => return Err(unavailable("the group's leader cannot record claims yet")),
                 // The other replies belong to other requests.
                 _ => return Err(Failed::Unknown),
             };

@@ -14,7 +14,6 @@ use crate::router::runs::{
 use crate::router::timeline::PLACES_SPARE;
 use xcron_core::auxiliary::AuxKey;
 use xcron_core::features::runs::RunRow;
-use xcron_core::release::RELEASE;
 use xcron_core::task::RunStanding;
 use xcron_types::id::GroupId;
 use xcron_types::limits::{RUN_LIST_ROUNDS_MAX, RUN_LIST_ROWS_MAX};
@@ -100,14 +99,8 @@ impl Router {
 
         // Some cursors remain if the rounds or the time have run out.
         end_page_before_unread_runs(&mut list.found, cursors, page_size);
-        if self.all_nodes_know_states() {
-            self.add_standings(&mut list).await;
-        }
+        self.add_standings(&mut list).await;
         Ok(list)
-    }
-
-    fn all_nodes_know_states(&self) -> bool {
-        self.0.hints.release() >= RELEASE
     }
 
     /// Asks the groups what has become of the listed runs that were not delivered.
@@ -189,7 +182,7 @@ impl Router {
             .buckets
             .values()
             .any(|[_delivered, others @ ..]| *others != [0; 3]);
-        if has_undone_runs && self.all_nodes_know_states() {
+        if has_undone_runs {
             self.add_state_changes(period, &mut counts).await;
         }
         Ok(counts)

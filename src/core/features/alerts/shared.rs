@@ -112,17 +112,16 @@ pub enum SharedOp {
 }
 
 impl IncidentUpdate {
-    /// The operation that stores the update, and who may read its `notice`. Until the cluster `is_upgraded`, that fact
-    /// cannot be stored, so only operators may.
-    pub fn into_op(self, notice: Option<&Notice>, is_upgraded: bool) -> SharedOp {
-        if is_upgraded && notice.is_some_and(|notice| notice.is_for_team) {
+    /// The operation that stores the update, and who may read its `notice`.
+    pub fn into_op(self, notice: Option<&Notice>) -> SharedOp {
+        if notice.is_some_and(|notice| notice.is_for_team) {
             SharedOp::UpdateTeamIncidents(Box::new(self))
         } else {
             SharedOp::UpdateIncidents(Box::new(self))
         }
     }
 
-    /// Like [`Self::into_op`] in an upgraded cluster, but also stores the pages that go with the notice.
+    /// Like [`Self::into_op`], but also stores the pages that go with the notice.
     pub fn into_op_with_pages(self, notice: &Notice, mailbox: &Mailbox) -> SharedOp {
         SharedOp::UpdateIncidentsAndPages {
             update: Box::new(self),

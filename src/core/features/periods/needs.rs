@@ -36,8 +36,7 @@ pub struct ParentQuery {
     is_hour: bool,
 }
 
-/// A [`ParentQuery`] without times, which is all that nodes exchange until an upgrade is complete. Its encoding is
-/// frozen.
+/// A [`ParentQuery`] without times, which a node of the previous release may send. Its encoding is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DateQuery {
     pub parent: TaskKey,
@@ -79,7 +78,8 @@ impl ParentQuery {
     }
 
     /// The query without its times. `None` if the child's period is an hour, which dates cannot describe.
-    pub fn dates_only(&self) -> Option<DateQuery> {
+    #[cfg(test)]
+    pub(crate) fn dates_only(&self) -> Option<DateQuery> {
         (!self.is_hour).then_some(DateQuery {
             parent: self.parent,
             from: self.from,

@@ -4,7 +4,6 @@
 use serde::{Deserialize, Serialize};
 
 use crate::features::periods::ledger::{Entries, LedgerMetadata, PeriodLedger, Ranges};
-use xcron_schedule::period::Unit;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PackedLedger {
@@ -20,10 +19,6 @@ impl PackedLedger {
             entries: ledger.entries.pack(),
             metadata: ledger.metadata.clone().unwrap_or_default(),
         }
-    }
-
-    pub(crate) fn unit(&self) -> Unit {
-        self.head.unit
     }
 
     pub(crate) fn unpack(&self) -> Box<PeriodLedger> {

@@ -3,7 +3,8 @@
 
 use crate::apply::View;
 use crate::intent::decide::{
-    Decided, Decider, Decision, check_precondition, created_response, replacement_to_store, success_response,
+    Decided, Decider, Decision, check_precondition, created_response, definition_to_store, replacement_to_store,
+    success_response, with_former_origins,
 };
 use crate::intent::{Arming, Condition, Rejection};
 use crate::op::{Create, ExpectedState, LifecycleOp, Op, Rearm, Start};
@@ -117,7 +118,7 @@ impl<V: View> Decider<'_, V> {
     ) -> Decided<V> {
         let task = Task {
             id: self.request.id.clone(),
-            definition: self.validated_new_definition(definition)?,
+            definition: definition_to_store(definition, None)?.into_owned(),
             created_ms: self.created_ms()?,
             revision: deleted.map_or(1, |revision| revision.saturating_add(1)),
         };
@@ -207,7 +208,7 @@ impl<V: View> Decider<'_, V> {
 
         // Masked secrets (`***`) keep their old values.
         let definition = replacement_to_store(definition, &old.definition)?;
-        let definition = &self.with_former_origins(definition, &old.definition)?;
+        let definition = &with_former_origins(definition, &old.definition);
         let plan = self.plan_restart(&old, definition, options, state)?;
 
         let only_due_time_changes = plan.effect == RestartEffect::MoveNextRun && old.definition.is_same(definition);

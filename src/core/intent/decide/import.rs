@@ -89,10 +89,6 @@ impl<V: View> Decider<'_, V> {
         terms: &ImportTerms,
         replaced: Option<&TaskState>,
     ) -> Decided<V> {
-        if !self.is_upgraded()? {
-            return Err(Rejection::NotUpgraded.into());
-        }
-
         let mut state = self.plan_state(definition, terms)?;
         if state.pause.is_none() {
             state.pause = replaced.and_then(|replaced| replaced.pause.clone());

@@ -85,8 +85,6 @@ impl<V: View> Decider<'_, V> {
     /// The import never overwrites a stored ledger that has records. If the two agree, as when an import is repeated,
     /// it succeeds without a write. Otherwise it fails.
     pub(super) fn import_ledger(&self, imported: &PeriodLedger, state: Option<&TaskState>) -> Decided<V> {
-        self.check_replicas_know_unit(imported.unit)?;
-
         // A ledger can be imported without its task, but the response needs a revision. Use 1 in that case.
         let revision = state.map_or(1, |state| state.revision);
 

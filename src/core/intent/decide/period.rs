@@ -135,7 +135,6 @@ impl<V: View> Decider<'_, V> {
         stored: Option<&TaskState>,
     ) -> Result<(), Undecided<V::Error>> {
         Self::check_period_unit(&rule, stored)?;
-        self.check_replicas_know_unit(rule.unit)?;
 
         // A task from an export brings its own ledger, so `op` needs no change.
         if let Some(imported) = self.imported_ledger() {
@@ -148,14 +147,6 @@ impl<V: View> Decider<'_, V> {
         rule.initial.ledger = self.new_ledger_if_needed(&task, &rule, stored)?;
         task.definition.period = Some(rule);
         replace_task_in(op, &task);
-        Ok(())
-    }
-
-    /// Refuses hours while a replica may be unable to read them.
-    pub(super) fn check_replicas_know_unit(&self, unit: Unit) -> Result<(), Undecided<V::Error>> {
-        if unit == Unit::Hour && !self.is_upgraded()? {
-            return Err(Rejection::NotUpgraded.into());
-        }
         Ok(())
     }
 

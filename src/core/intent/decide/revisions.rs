@@ -3,8 +3,8 @@
 use crate::apply::View;
 use crate::auxiliary::AuxRow;
 use crate::features::revisions::of_edit;
+use crate::intent::Intent;
 use crate::intent::decide::{Decided, Decider, Decision, Undecided};
-use crate::intent::{Intent, Rejection};
 use crate::op::Op;
 use crate::stored;
 use crate::task::revisions::Revisions;
@@ -22,13 +22,6 @@ impl<V: View> Decider<'_, V> {
         };
 
         let editor = self.request.intent.editor().cloned().unwrap_or_default();
-        if !self.is_upgraded()? {
-            return match editor.note {
-                Some(_) => Err(Rejection::NotUpgraded.into()),
-                None => Ok(Decision::Propose(op, written)),
-            };
-        }
-
         let row = self
             .view
             .auxiliary(&Revisions::row(self.key))

@@ -109,7 +109,7 @@ impl<V: View> Decider<'_, V> {
         }
 
         // The plan covers only the next due time, and a skipped day may come after it.
-        if !newly_spent_ms.is_empty() && self.is_upgraded()? {
+        if !newly_spent_ms.is_empty() {
             let mark = TrackingOp::MarkSpent {
                 key: self.key,
                 revision: state.revision,
@@ -119,7 +119,6 @@ impl<V: View> Decider<'_, V> {
         }
         if let NextDue::QueueRun { missed, .. } = plan.old_due_treatment
             && state.next_due_ms == old_position.next_due_ms
-            && self.is_upgraded()?
             && let Some(update) = lost::before_write(&old, state, missed, self.at.now_ms)
         {
             return Ok(update_then_decide_again(update, state));

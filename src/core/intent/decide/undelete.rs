@@ -5,7 +5,7 @@ use crate::apply::failures::failure;
 use crate::features::undelete::cleared_state;
 use crate::intent::Rejection;
 use crate::intent::decide::ledger::stored_ledger;
-use crate::intent::decide::{Decided, Decider, Decision, Undecided, created_response};
+use crate::intent::decide::{Decided, Decider, Decision, Undecided, created_response, definition_to_store};
 use crate::op::{Continuation, LifecycleOp, Op, Undelete};
 use crate::reason::Reason;
 use crate::spent::skip_spent_due_times;
@@ -43,7 +43,7 @@ impl<V: View> Decider<'_, V> {
         let now_ms = self.at.now_ms;
         let task = Task {
             id: self.request.id.clone(),
-            definition: self.validated_new_definition(definition)?,
+            definition: definition_to_store(definition, None)?.into_owned(),
             created_ms: exported.created_ms.unwrap_or(now_ms).min(now_ms),
             revision: delete_to_undo.revision.saturating_add(1),
         };

@@ -23,7 +23,7 @@ use crate::form::read;
 use crate::intent::decide::schedule::has_pending_run_at;
 use crate::intent::decide::{
     Decided, Decider, Decision, Undecided, check_precondition, definition_to_store, replacement_to_store,
-    success_response,
+    success_response, with_former_origins,
 };
 use crate::intent::{Condition, Intent, Rejection};
 use crate::op::{Amend, ExpectedState, Op, Replace};
@@ -38,7 +38,7 @@ impl<V: View> Decider<'_, V> {
     pub(super) fn put(&self, definition: &Definition, condition: Condition, state: &TaskState) -> Decided<V> {
         let task = self.read_task(state)?;
         let definition = replacement_to_store(definition, &task.definition)?;
-        let definition = &self.with_former_origins(definition, &task.definition)?;
+        let definition = &with_former_origins(definition, &task.definition);
         // Without a revision, the client asks for a result, not for a change: if the task is the same already, nothing is done. A
         // periodic task that has ended before its schedule was over starts again. A one-shot that has fired at this instant does not fire
         // again.
@@ -74,7 +74,7 @@ impl<V: View> Decider<'_, V> {
         let patched = read::patched(&task.definition, patch, self.at.now_ms);
         let (patched, _) = patched.map_err(Rejection::Invalid)?;
         let patched = definition_to_store(&patched, Some(&task.definition))?;
-        let patched = &self.with_former_origins(patched, &task.definition)?;
+        let patched = &with_former_origins(patched, &task.definition);
 
         let restarts_countdown =
             self.request.intent.is_restarting() && matches!(patched.schedule, Schedule::After { .. });

@@ -6,7 +6,6 @@ use crate::features::lost;
 use crate::features::overdue::gone;
 use crate::features::periods::{notes, request};
 use crate::form::run_body;
-use crate::history;
 use crate::intent::decide::{
     Decided, Decider, Decision, Undecided, is_past, success_response, update_then_decide_again,
 };
@@ -70,15 +69,11 @@ impl<V: View> Decider<'_, V> {
 
     /// The update that must come first if the task is paused, because a write may skip the due times of the pause.
     fn keep_runs_lost_before_pause(&self, state: &TaskState) -> Result<Option<Decision>, Undecided<V::Error>> {
-        if state.pause.is_none() || !state.extract.is_template || !self.is_upgraded()? {
+        if state.pause.is_none() || !state.extract.is_template {
             return Ok(None);
         }
         let update = lost::before_end_of_pause(&self.read_task(state)?, state, self.at.now_ms);
         Ok(update.map(|update| update_then_decide_again(update, state)))
-    }
-
-    pub(super) fn is_upgraded(&self) -> Result<bool, Undecided<V::Error>> {
-        history::is_upgraded(self.view).map_err(Undecided::View)
     }
 
     fn pause(&self, until_ms: Option<u64>, note: &str, state: &TaskState) -> Decided<V> {
@@ -135,9 +130,6 @@ impl<V: View> Decider<'_, V> {
     }
 
     fn run_with_body(&self, json: &str, note: Option<&str>, state: &TaskState) -> Decided<V> {
-        if !self.is_upgraded()? {
-            return Err(Rejection::NotUpgraded.into());
-        }
         let definition = self.read_task(state)?.definition;
         if state.timer_key(&definition).is_some() {
             let message =
@@ -388,8 +380,7 @@ impl<V: View> Decider<'_, V> {
         }
         // A task that keeps every failure also remembers the retries that have no room yet.
         if let Err(busy) = room_for(1, state)
-            && (failed.fire.has_own_body()
-                || !(self.is_upgraded()? && self.read_task(state)?.definition.keeps_every_failure()))
+            && (failed.fire.has_own_body() || !self.read_task(state)?.definition.keeps_every_failure())
         {
             return Err(busy.into());
         }

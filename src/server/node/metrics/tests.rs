@@ -60,8 +60,8 @@ HELP xcron_callback_duration_seconds Time from the start of a callback request t
 TYPE xcron_callback_duration_seconds histogram
 HELP xcron_fires_overdue Due runs waiting to start: those in memory, plus all in groups without a leader.
 TYPE xcron_fires_overdue gauge
-HELP xcron_fires_behind_ms Age of the oldest due run without an outcome, in groups led by this node or without a leader, in milliseconds.
-TYPE xcron_fires_behind_ms gauge
+HELP xcron_fires_behind_seconds Age of the oldest due run without an outcome, in groups led by this node or without a leader, in seconds.
+TYPE xcron_fires_behind_seconds gauge
 HELP xcron_fires_in_flight Callback requests in progress.
 TYPE xcron_fires_in_flight gauge
 HELP xcron_fires_queued Due runs that wait for a limit of their flow, their target or this node, or for a paused flow.
@@ -140,10 +140,10 @@ HELP xcron_api_connections Open connections to the API.
 TYPE xcron_api_connections gauge
 HELP xcron_api_requests_in_flight Requests whose response has not started.
 TYPE xcron_api_requests_in_flight gauge
-HELP xcron_api_batch_pause_ms Time that batches were throttled for the store, in milliseconds.
-TYPE xcron_api_batch_pause_ms counter
-HELP xcron_api_give_way_ms Time that creates and batches were throttled because runs were late, in milliseconds.
-TYPE xcron_api_give_way_ms counter
+HELP xcron_api_batch_pause_seconds Time that batches were throttled for the store, in seconds.
+TYPE xcron_api_batch_pause_seconds counter
+HELP xcron_api_give_way_seconds Time that creates and batches were throttled because runs were late, in seconds.
+TYPE xcron_api_give_way_seconds counter
 HELP xcron_api_batch_failures Batch items that failed.
 TYPE xcron_api_batch_failures counter
 HELP xcron_api_refusals Requests refused for their token, their origin or a limit, by HTTP status.
@@ -160,8 +160,8 @@ HELP xcron_log_batch_bytes Bytes written per log sync.
 TYPE xcron_log_batch_bytes histogram
 HELP xcron_log_sync_seconds Duration of a log sync.
 TYPE xcron_log_sync_seconds histogram
-HELP xcron_log_latest_sync_us Duration of the latest log sync, in microseconds.
-TYPE xcron_log_latest_sync_us gauge
+HELP xcron_log_latest_sync_seconds Duration of the latest log sync, in seconds.
+TYPE xcron_log_latest_sync_seconds gauge
 HELP xcron_proposal_batch_ops Operations per log entry.
 TYPE xcron_proposal_batch_ops histogram
 HELP xcron_apply_seconds Time to apply one batch of entries to the state.
@@ -198,8 +198,8 @@ HELP xcron_gossip_dropped Gossip datagrams dropped before they were read, by rea
 TYPE xcron_gossip_dropped counter
 HELP xcron_nodes_alive Nodes that are alive according to gossip, including this one.
 TYPE xcron_nodes_alive gauge
-HELP xcron_clock_offset_ms Offset of this node's wall clock from the median of its peers, in milliseconds.
-TYPE xcron_clock_offset_ms gauge
+HELP xcron_clock_offset_seconds Offset of this node's wall clock from the median of its peers, in seconds.
+TYPE xcron_clock_offset_seconds gauge
 HELP xcron_clock_held 1 while runs are held after a large, unconfirmed wall clock jump.
 TYPE xcron_clock_held gauge
 HELP xcron_disk_in_reserve 1 while only the reserve of the disk is free.
@@ -369,7 +369,7 @@ fn gauges_and_histograms_show_what_they_were_given() {
     metrics.node.ready.set(true);
     metrics.fire.tasks_pending.set(u64::MAX);
     metrics.fire.overdue.set(2_usize);
-    metrics.cluster.clock_offset_ms.set(-5_i64);
+    metrics.cluster.clock_offset.set_millis(-5);
     let connection = metrics.api.connections.hold();
     drop(metrics.api.connections.hold());
     metrics.wal.batch_jobs.observe_size(3);
@@ -379,7 +379,7 @@ fn gauges_and_histograms_show_what_they_were_given() {
         ("xcron_ready", "1"),
         ("xcron_tasks_pending", "9223372036854775807"),
         ("xcron_fires_overdue", "2"),
-        ("xcron_clock_offset_ms", "-5"),
+        ("xcron_clock_offset_seconds", "-0.005"),
         ("xcron_api_connections", "1"),
         ("xcron_log_batch_jobs_sum", "3.0"),
         ("xcron_log_sync_seconds_sum", "0.004"),

@@ -144,7 +144,7 @@ async fn after_a_late_timer_creates_and_batches_give_way_and_deletes_do_not() {
     // From here on it does not relax at all.
     let later = began + Duration::from_hours(1);
     pace.note_lag(Duration::MAX, later);
-    let (app, waited_ms) = (crate::open(crate::app(api_of(&node))), &node.metrics.api.give_way_ms);
+    let (app, waited) = (crate::open(crate::app(api_of(&node))), &node.metrics.api.give_way);
     let task = r#"{"schedule":{"after":"1d"},"callback":{"url":"http://127.0.0.1:9/"}}"#;
     for (method, path, body, waits) in [
         ("POST", "/v1/tasks", task.to_owned(), true),
@@ -152,12 +152,12 @@ async fn after_a_late_timer_creates_and_batches_give_way_and_deletes_do_not() {
         ("DELETE", "/v1/tasks/due0", String::new(), false),
     ] {
         pace.wait_in("default", 1, later);
-        let (before, request) = (waited_ms.get(), hyper::Request::builder().method(method).uri(path));
+        let (before, request) = (waited.get(), hyper::Request::builder().method(method).uri(path));
         let request = request.body(Full::new(Bytes::from(body))).expect("a request");
         let answer = app.clone().call(request).await.expect("infallible");
         assert!(answer.status().is_success(), "{path}: {answer:?}");
         answer.into_body().collect().await.expect("a body");
-        assert_eq!(waited_ms.get() > before, waits, "{path}");
+        assert_eq!(waited.get() > before, waits, "{path}");
     }
     stop(node).await;
 }

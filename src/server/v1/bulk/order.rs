@@ -122,7 +122,7 @@ impl Confirmation {
 
 impl Order {
     /// Confirmations of equal orders with the same `nonce` start the same operation, whenever they were issued.
-    pub(super) fn confirmation(&self, cluster: u128, counted_ms: u64, nonce: Option<u128>) -> Confirmation {
+    pub(super) fn confirmation(&self, cluster: u128, counted_ms: u64, nonce: u128) -> Confirmation {
         let update = match &self.action {
             Action::Update(updater, _) => updater.json.as_str(),
             Action::Uniform(..) => "",
@@ -130,19 +130,12 @@ impl Order {
         let order = format!("{cluster:x} {} {}", self.action.name(), self.query);
         let digest = Sha256::digest(format!("{order} {counted_ms}{update}"));
         let half: [u8; 8] = digest[..8].try_into().expect("a digest has 32 bytes");
-        let token = format!("{counted_ms:x}-{:016x}", u64::from_be_bytes(half));
+        let checksum = u64::from_be_bytes(half);
 
-        let (token, identity) = match nonce {
-            Some(nonce) => (
-                format!("{token}-{nonce:x}"),
-                format!("{nonce:x} {:x}", key_of(&Sha256::digest(order + update))),
-            ),
-            None => (token.clone(), token),
-        };
         Confirmation {
-            token,
+            token: format!("{counted_ms:x}-{checksum:016x}-{nonce:x}"),
             counted_ms,
-            identity,
+            identity: format!("{nonce:x} {:x}", key_of(&Sha256::digest(order + update))),
         }
     }
 
@@ -151,7 +144,9 @@ impl Order {
         let counted_ms = parts.next().and_then(|hex| u64::from_str_radix(hex, 16).ok());
         let nonce = parts.nth(1).and_then(|hex| u128::from_str_radix(hex, 16).ok());
 
-        if let Some(counted_ms) = counted_ms.filter(|counted_ms| counted_ms.abs_diff(now_ms) <= BULK_CONFIRM_MS) {
+        if let Some((counted_ms, nonce)) = counted_ms.zip(nonce)
+            && counted_ms.abs_diff(now_ms) <= BULK_CONFIRM_MS
+        {
             let confirmation = self.confirmation(cluster, counted_ms, nonce);
             if confirmation.token == token {
                 return Ok(confirmation);

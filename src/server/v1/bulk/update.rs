@@ -101,12 +101,8 @@ impl Updater {
             notes_on_settings = unmoved_settings(&*known(api)?, namespace, url_move, api.clock.wall_ms());
 
             let (from, to) = (url_move.from.origin.clone(), url_move.to.origin.clone());
-            if from != to && api.directory.is_upgraded() {
+            if from != to {
                 move_record = Some(Edit::RecordMove(namespace.to_string(), OriginMove { from, to }));
-            } else if from != to {
-                notes_on_settings.push(format!(
-                    "The cluster's upgrade is not complete, so only the secret of {to} will sign tasks without `sign_with`."
-                ));
             }
 
             let retry = command(

@@ -15,7 +15,6 @@ use crate::http::headers::key_of;
 use crate::operations::Job;
 use crate::v1::bulk::order::{Action, Confirmation};
 use crate::v1::bulk::{CLOCKS_APART_MS, update};
-use crate::v1::editor::attributed;
 use crate::v1::list::Matching;
 use crate::v1::writes::error_wording;
 use xcron_cluster::router::{Consistency, Failed, NotDone};
@@ -204,7 +203,7 @@ impl Work {
             runs_to_wake: update::runs_to_wake(&view, &intent, now_ms),
         };
         let intent = match &self.action {
-            Action::Update(_, editor) => attributed(&self.api, intent, editor.clone()),
+            Action::Update(_, editor) => Intent::By(Box::new(intent), Box::new(editor.clone())),
             Action::Uniform(..) => intent,
         };
         Some((self.request(view.task.id, intent), follow_up))

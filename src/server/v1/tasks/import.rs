@@ -13,7 +13,6 @@ use crate::http::{
 use crate::v1::tasks::checks::CallbackChecks;
 use crate::v1::writes::error_wording;
 use xcron_core::export::{ImportRequest, LINE_BYTES_MAX};
-use xcron_core::intent::Rejection;
 use xcron_types::id::{Namespace, TaskId};
 use xcron_types::json::RawJson;
 use xcron_types::problem::Code;
@@ -101,11 +100,6 @@ pub(super) async fn import(
     checks
         .check(&api, timeout, Some(&id), &request.definition.callback)
         .await?;
-
-    // A leader of the previous release could not even read the request.
-    if !api.directory.is_upgraded() {
-        return Err(ApiError::new(Code::Unavailable, Rejection::NotUpgraded.to_string()));
-    }
 
     let wording = error_wording("imported");
     let intent = request.into_intent();

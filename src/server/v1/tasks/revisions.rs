@@ -8,7 +8,6 @@ use crate::http::call::{timed_out, within};
 use crate::http::{
     ApiError, Context, DEFINITIONS, IfMatch, Json, JsonBytes, Operation, READS, TaskInPath, WRITES, WithEtag,
 };
-use crate::v1::editor::require_upgrade;
 use crate::v1::reads::{failed_read_error, read_task};
 use crate::v1::tasks::checks::CallbackChecks;
 use crate::v1::tasks::responses::WriteResponse;
@@ -99,8 +98,6 @@ pub(super) async fn rollback(
 
 /// Reads the record before the task, so that the task is at least as new.
 async fn read(api: &ApiState, timeout: Option<Duration>, id: &TaskId) -> Result<(Revisions, TaskView), ApiError> {
-    require_upgrade(api)?;
-
     let revisions = within(timeout, api.tasks.revisions(id.clone())).await;
     let revisions = revisions.ok_or_else(|| timed_out(timeout, "could not read the revisions", "retry"))?;
     let revisions = revisions.map_err(failed_read_error)?;

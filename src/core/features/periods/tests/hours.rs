@@ -22,7 +22,6 @@ use crate::task::{FireKey, LiveFire, Outcome, TaskView};
 use xcron_types::id::TaskId;
 use xcron_types::instant::instant_ms;
 use xcron_types::ledgers::LedgerContent;
-use xcron_types::periods::ExportedLedger;
 use xcron_types::v1::PeriodUnit;
 
 pub(super) const HOUR_MS: u64 = 3_600_000;
@@ -58,19 +57,15 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    fn before_upgrade(now: &str) -> Self {
+    pub(super) fn at(now: &str) -> Self {
+        let mut group = MemoryGroup::default();
+        group.apply(begin_current_rules());
         Self {
-            group: MemoryGroup::default(),
+            group,
             now_ms: ms(now),
             done: Vec::new(),
             request_count: 0,
         }
-    }
-
-    pub(super) fn at(now: &str) -> Self {
-        let mut cluster = Self::before_upgrade(now);
-        cluster.group.apply(begin_current_rules());
-        cluster
     }
 
     pub(super) fn write(&mut self, task: &str, intent: Intent) -> Result<(), Rejection> {
@@ -335,28 +330,6 @@ fn later_hours_run_while_those_since_an_old_backup_are_in_doubt() {
     let mut cluster = restored_long_after_the_backup();
     cluster.work_at("2027-03-01T02:30:00Z", &["load"]);
     assert_eq!(cluster.done.len(), 2);
-}
-
-#[test]
-fn hours_are_refused_until_the_upgrade_is_complete() {
-    let mut cluster = Cluster::before_upgrade("2027-01-01T00:30:00Z");
-    let schedule = json!({"cron": "0 * * * *"});
-    let hourly = json!({"schedule": schedule, "period": {"unit": "hour"}});
-    cluster
-        .try_create("plain", json!({"schedule": schedule}))
-        .expect("created");
-
-    let mut export = ExportedLedger::default();
-    export.first = "2027-01-01T00Z".to_owned();
-    export.next = "2027-01-01T00Z".to_owned();
-    let ledger = read_ledger(&LedgerContent::new(PeriodUnit::Hour, export), cluster.now_ms).expect("valid");
-
-    let results = [
-        cluster.try_patch("plain", &hourly),
-        cluster.try_create("new", hourly),
-        cluster.write("imported", Intent::ImportLedger(ledger)),
-    ];
-    assert_eq!(results, [const { Err(Rejection::NotUpgraded) }; 3]);
 }
 
 #[test]
