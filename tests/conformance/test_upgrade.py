@@ -2,6 +2,7 @@
 
 import time
 from collections.abc import Callable
+from datetime import datetime, timedelta
 from pathlib import Path
 
 import httpx
@@ -60,17 +61,43 @@ def test_a_rolling_deploy_can_be_rolled_back(tmp_path: Path, old_build: Build, r
         assert list(world.client.list_failed(open=True)) == []
 
 
-def test_a_limit_of_three_outlasts_a_rollback(tmp_path: Path, old_build: Build) -> None:
+def test_both_releases_share_the_task_of_reconcile(tmp_path: Path, old_build: Build) -> None:
     with World() as world:
-        (app,) = world.open_one_process(tmp_path, RECONCILE_SECS="1").apps
-        world.client.put_flow(world.timers_flow, concurrency=3)
+        old, _ = world.open(tmp_path, nodes=1, RECONCILE_SECS="1").apps
+        old.build = old_build
         world.start_apps()
         eventually(lambda: list(world.client.list_tasks(id_prefix=world.reconciler)))
 
-        app.kill()
+        # Each instance puts its definition every two intervals.
+        time.sleep(12)
+        runs = list(world.client.task_history(world.reconciler))
+
+        # On a busy machine, a run can outlast its interval, and the next one is then skipped.
+        assert {run["verdict"] for run in runs} - {"skipped"} == {"delivered"}
+        due_times = sorted(datetime.fromisoformat(run["due_at"]) for run in runs)
+        assert {(due - due_times[0]) % timedelta(seconds=1) for due in due_times} == {timedelta(0)}
+        assert due_times[-1] - due_times[0] >= timedelta(seconds=5)
+
+
+def test_an_unfinished_run_of_reconcile_outlasts_a_deploy(tmp_path: Path, old_build: Build) -> None:
+    with World() as world:
+        (app,) = world.open_one_process(tmp_path, RECONCILE_SECS="1").apps
+        # No callback reaches the application, so the first run keeps retrying.
+        world.balancer.drained = httpx.URL(app.url).port
         app.build = old_build
         world.start_apps()
-        # 0.6.0 would remove the limit after five intervals of `reconcile`, at a setup in the next two.
-        time.sleep(12)
+        eventually(lambda: list(world.client.list_tasks(id_prefix=world.reconciler)))
+        (run,) = eventually(lambda: world.client.get_task(world.reconciler)["retrying"])
 
-        assert world.timers_limit() == 3
+        app.kill()
+        app.build = Build()
+        app.environment = app.environment | {"RECONCILE_SECS": "2"}
+        world.start_apps()
+        eventually(lambda: world.client.get_task(world.reconciler)["schedule"]["every"] == "2s")
+        world.balancer.drained = None
+
+        def verdicts() -> list[str]:
+            history = world.client.task_history(world.reconciler)
+            return [ended["verdict"] for ended in history if ended["due_at"] == run["due_at"]]
+
+        assert eventually(verdicts) == ["delivered"]

@@ -44,8 +44,8 @@ def test_a_timer_with_history_is_found_after_its_run(world: World, name: str) ->
     assert task["history"]["for"] == "90d"
 
 
-def test_a_new_application_has_no_fixed_limit(world: World, reconciler: str) -> None:
-    assert world.client.get_task(reconciler)["labels"] == {"xcron-default-limit": "none"}
+@pytest.mark.usefixtures("reconciler")
+def test_a_new_application_has_no_fixed_limit(world: World) -> None:
     assert world.timers_limit() is None
 
 

@@ -170,12 +170,9 @@ func (t timerTasks) delete(ctx context.Context, timers []timerRow) error {
 func (t timerTasks) putReconciler(ctx context.Context, every time.Duration) error {
 	// With this placeholder, xcron counts a successful run as resolving the earlier failed ones.
 	body := Object{"reconcile": "{{last_success}}"}
-	// Without this label, a process of 0.6.0 with the same URL removes a concurrency of exactly 3 from the timers' flow.
-	labels := map[string]string{"xcron-default-limit": "none"}
 
 	task := TaskSpec{
 		ID:       t.reconcilerID(),
-		Labels:   labels,
 		Schedule: Every(every),
 		Callback: Callback{URL: t.url, SignWith: t.signWith, Template: true, Body: body, Timeout: Duration(time.Minute)},
 		// While the application is down, one run keeps retrying and alerts once, instead of every run failing.

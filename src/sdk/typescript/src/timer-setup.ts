@@ -10,8 +10,6 @@ import type { Schemas } from "./types.js";
 
 /** The default limit of a process. */
 export const DEFAULT_CONCURRENCY = 3;
-/** Without this label, a process of 0.6.0 with the same URL removes a concurrency of exactly 3 from the timers' flow. */
-const RECONCILER_LABELS = { "xcron-default-limit": "none" };
 const RETRY_MS = 5_000;
 /** How much longer than two intervals a request leaves the setup to the background loop, which wakes once a second. */
 const LOOP_LEAD_MS = 2_000;
@@ -152,7 +150,7 @@ export class TimerSetup {
     const callback = { ...target(), template: true, body: { reconcile: "{{last_success}}" }, timeout: "1m" };
     // While the application is down, one run keeps retrying. That raises one alert instead of one for each run.
     const retry = { max_attempts: 1_000, initial_delay: every, factor: 1, max_delay: "7d" };
-    const task = { schedule: { every }, callback, overlap: "skip", retry, labels: RECONCILER_LABELS } as const;
+    const task = { schedule: { every }, callback, overlap: "skip", retry } as const;
 
     if (flow) await this.#setLimit(state, flow, call);
     // A new interval must not cancel the run whose callback is doing this setup.

@@ -21,8 +21,6 @@ TASK_OPTIONS = ("retry", "flow", "labels", "overdue_after", "history")
 # xcron finds a key's tasks through this label, unless the timer's own labels leave no room for it.
 KEY_LABEL = "xcron-key"
 LABELS_MAX = 8
-# Without this label, a process of 0.6.0 with the same URL removes a concurrency of exactly 3 from the timers' flow.
-RECONCILER_LABELS = {"xcron-default-limit": "none"}
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 
 
@@ -129,7 +127,6 @@ class TimerTasks:
         self.client.put_task(
             self.reconciler_id,
             revive=True,
-            labels=RECONCILER_LABELS,
             # A new interval would otherwise cancel the run in progress, which may be the one that does this setup.
             open_runs="keep",
             schedule={"every": every},

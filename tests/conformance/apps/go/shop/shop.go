@@ -15,8 +15,6 @@ import (
 	"xcron"
 )
 
-var withHistory func(time.Duration) xcron.TimerOption
-
 type release struct{ work }
 type price struct{ work }
 
@@ -196,7 +194,7 @@ func (s *Shop[Tx]) schedule(ctx context.Context, tx Tx, order order) error {
 		xcron.WithFlow(order.Flow), xcron.WithRetry(order.Retry), xcron.WithOverdueAfter(order.OverdueAfterMs * time.Millisecond),
 	}
 	if order.HistoryMs != nil {
-		options = append(options, withHistory(*order.HistoryMs*time.Millisecond))
+		options = append(options, xcron.WithHistory(*order.HistoryMs*time.Millisecond))
 	}
 	return s.app.ScheduleTx(ctx, tx, order.Name, args, when, options...)
 }

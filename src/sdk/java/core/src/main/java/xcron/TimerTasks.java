@@ -14,8 +14,6 @@ import java.util.stream.Stream;
 
 /** Manages the xcron tasks that call the application when each timer is due. */
 record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
-    /** Without this label, a process of 0.6.0 with the same URL removes a concurrency of exactly 3 from the flow. */
-    private static final Map<String, String> RECONCILER_LABELS = Map.of("xcron-default-limit", "none");
     private static final Pattern PLAIN_HANDLER_NAME = Pattern.compile("[A-Za-z0-9._-]{1,40}");
 
     /** Returns a copy for other threads, because the URL may depend on the calling thread, as with shards. */
@@ -125,9 +123,10 @@ record TimerTasks(Xcron client, Supplier<String> url, String signWith) {
                 // While the application is down, one run keeps retrying and later runs are skipped, so that the outage
                 // causes only one alert.
                 .with("/overlap", "skip").with("/retry", Map.of("max_attempts", 1_000, "factor", 1, "max_delay", "7d"))
-                .with("/retry/initial_delay", every).with("/labels", RECONCILER_LABELS);
+                .with("/retry/initial_delay", every);
 
-        client.call("PUT", Xcron.path("tasks", reconcilerId()) + "?revive=true", task.fields());
+        // A new interval would otherwise cancel the run in progress, which may be the one that does this setup.
+        client.call("PUT", Xcron.path("tasks", reconcilerId()) + "?revive=true&open_runs=keep", task.fields());
     }
 
     private JsonNode batch(List<?> items) {

@@ -73,7 +73,7 @@ class TimerSetupTest {
     void aRequestPutsTheReconcilerAndNoLimit() {
         setup.runFromRequest(tasks);
 
-        assertTrue(written.get("tasks").has("labels"));
+        assertTrue(written.get("tasks").at("/callback/body").has("reconcile"));
         assertFalse(written.containsKey("flows"));
     }
 
@@ -85,7 +85,7 @@ class TimerSetupTest {
 
         assertFalse(setup.isDown());
         assertEquals(5, setup.limit());
-        assertEquals("none", written.get("tasks").at("/labels/xcron-default-limit").asText());
+        assertTrue(written.containsKey("tasks"));
         assertFalse(written.containsKey("flows"));
 
         TimerRow timer = new TimerRow("key", "token", "{\"handler\": \"release\"}", 0, 0, 0);

@@ -152,9 +152,8 @@ public class App {
         Definition timer = when.body(order.get("then"))
                 .with("/flow", order.get("flow"))
                 .with("/retry", order.get("retry"));
-        // The SDK of the previous release, with which the suite also builds this application, has no method for this.
         if (order.get("history_ms") instanceof Number ms) {
-            timer = timer.with("/history/for", Duration.ofMillis(ms.longValue()));
+            timer = timer.history(Duration.ofMillis(ms.longValue()));
         }
         return order.get("overdue_after_ms") instanceof Integer ms ? timer.overdueAfter(Duration.ofMillis(ms)) : timer;
     }
