@@ -22,7 +22,12 @@ def creates(trial: Trial) -> Figures:
 
 
 def etcd(trial: Trial) -> Figures:
-    """Runs `creates`, then sends 256-byte puts to three members of etcd. Needs etcd and h2load."""
+    """Runs `creates`, then sends 256-byte puts to three members of etcd. Needs etcd and h2load.
+
+    Debian and conda-forge have only etcd 3.4. To build the latest one, run these in an empty folder:
+
+        go mod init build && go get go.etcd.io/etcd/server/v3@latest && go build -o etcd go.etcd.io/etcd/server/v3
+    """
     figures = creates(trial)
     trial.kill()
     clients, peers = ([free_address() for _ in range(3)] for _ in range(2))

@@ -18,7 +18,7 @@ from benchmarks.trial import Figures, Trial, until
 
 CLIENTS = ROOT / "scripts/benchmarks/clients"
 TOOLS = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
-NPM_PACKAGES = ["bullmq@5", "pg@8", "pg-boss@10", "typescript@5"]
+NPM_PACKAGES = ["bullmq@6", "ioredis@6", "pg@8", "pg-boss@12", "typescript@7"]
 
 
 @functools.cache
@@ -37,12 +37,24 @@ def sources(program: str) -> Path:
     return folder
 
 
+def install_npm_packages() -> None:
+    """Installs `NPM_PACKAGES`, unless the target folder already has these major versions."""
+    installed = TOOLS / "bench/node_modules/.installed"
+    wanted = " ".join(NPM_PACKAGES)
+    if installed.exists() and installed.read_text() == wanted:
+        return
+
+    install = ["npm", "install", "--prefix", ".", "--ignore-scripts", "--no-audit", "--no-fund", *NPM_PACKAGES]
+    subprocess.run(install, cwd=TOOLS / "bench", stdout=sys.stderr, check=True)
+    installed.write_text(wanted)
+
+
 @functools.cache
 def typescript_package(program: str) -> Path:
-    package, compiler = sources(program) / "typescript", TOOLS / "bench/node_modules/.bin/tsc"
-    if not all((TOOLS / "bench/node_modules" / name.split("@")[0]).exists() for name in NPM_PACKAGES):
-        install = ["npm", "install", "--prefix", ".", "--ignore-scripts", "--no-audit", "--no-fund", *NPM_PACKAGES]
-        subprocess.run(install, cwd=TOOLS / "bench", stdout=sys.stderr, check=True)
+    package = sources(program) / "typescript"
+    install_npm_packages()
+
+    compiler = TOOLS / "bench/node_modules/.bin/tsc"
     subprocess.run([compiler, "--noCheck", "--declaration", "false", "--types", "null"], cwd=package, check=True)
     return package
 

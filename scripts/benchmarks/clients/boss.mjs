@@ -3,11 +3,11 @@
 //
 // With `each`, a job completes in its order's transaction, which gives the guarantee of a transactional timer.
 // With `batch`, jobs complete together afterwards, as in pg-boss's `work`. A crash would then repeat their updates.
-// This program calls `fetch` instead of `work`, which sleeps between two batches unless a batch takes 400 ms.
+// This program calls `fetch` instead of `work`, which fetches a batch only after the previous one has ended.
 import process from "node:process";
 import { setTimeout as sleep } from "node:timers/promises";
 import pg from "pg";
-import PgBoss from "pg-boss";
+import { PgBoss } from "pg-boss";
 
 const QUEUE = "release";
 const workers = Number(process.argv[2]);
@@ -19,7 +19,7 @@ const boss = await new PgBoss({ connectionString: process.env.DATABASE_URL, max:
 async function enqueue() {
   const { rows } = await pool.query("SELECT id, due_at FROM orders");
   await boss.createQueue(QUEUE);
-  await boss.insert(rows.map(({ id, due_at: startAfter }) => ({ name: QUEUE, data: { id }, startAfter })));
+  await boss.insert(QUEUE, rows.map(({ id, due_at: startAfter }) => ({ data: { id }, startAfter })));
   await pool.query("ANALYZE");
 
   const waitMs = rows[0].due_at - Date.now();
@@ -52,7 +52,7 @@ async function releaseAll(jobs) {
   if (!completesEach) await boss.complete(QUEUE, jobs.map((job) => job.id));
 }
 
-const fetchBatch = () => boss.fetch(QUEUE, { batchSize: 1_000, priority: false });
+const fetchBatch = () => boss.fetch(QUEUE, { batchSize: 1_000 });
 
 await enqueue();
 let batch = await fetchBatch();

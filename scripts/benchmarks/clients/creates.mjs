@@ -13,7 +13,7 @@ async function connect() {
     return (order) => queue.add("release", { order }, { jobId: order, delay: 1_800_000 });
   }
   if (name === "pg-boss") {
-    const { default: PgBoss } = await import("pg-boss");
+    const { PgBoss } = await import("pg-boss");
     const boss = await new PgBoss(process.env.DATABASE_URL).start();
     await boss.createQueue("orders");
     return (order) => boss.send("orders", { order }, { id: order, startAfter: 1_800 });
