@@ -244,7 +244,7 @@ impl<V: View> Batch<'_, V> {
             details,
             ledger,
             retired_ledger,
-            failure_ranges,
+            failures,
             has_revisions,
             ..
         }) = loaded.state.take_if(is_over)
@@ -258,7 +258,7 @@ impl<V: View> Batch<'_, V> {
         if let Some(ledger) = ledger.or(retired_ledger) {
             self.drop_ledger(key, &ledger)?;
         }
-        for number in 0..failure_ranges.page_count() {
+        for number in 0..failures.ranges().page_count() {
             self.remove_row(FailurePage::row(key, number))?;
         }
         if has_revisions {

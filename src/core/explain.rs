@@ -53,7 +53,7 @@ pub fn explain(view: &TaskView, now_ms: u64, language: Language) -> Vec<String> 
         };
         text.with(rfc3339_ms(job.fire.due_ms)).into()
     }));
-    if let open @ 1.. = state.open_failures() {
+    if let open @ 1.. = state.open_failures().count() {
         told.push(
             language
                 .t("Open failures: {}. Retry or resolve them.")

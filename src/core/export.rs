@@ -186,7 +186,7 @@ pub fn is_exported(task: &Task, state: &TaskState, with_finished: bool) -> bool 
     let is_declared = task.definition.owner.is_some() && task.definition.schedule.is_periodic();
     match state.life {
         Life::Pending => true,
-        Life::Finished => with_finished || state.has_failures() || state.ledger.is_some() || is_declared,
+        Life::Finished => with_finished || !state.open_failures().is_empty() || state.ledger.is_some() || is_declared,
         Life::Deleted => false,
     }
 }
@@ -260,9 +260,9 @@ fn line<'a>(task: &'a Task, state: &'a TaskState, known_at_ms: Option<u64>) -> R
             open_runs: Some(state.live.len()).filter(|count| *count > 0),
             retrying: retry.is_some(),
             restarts_since: state.lifecycle.series_since_ms(state.next_due_ms).map(rfc3339_ms),
-            open_failures: Some(state.open_failures()).filter(|count| *count > 0),
+            open_failures: Some(state.open_failures().count()).filter(|count| *count > 0),
             overdue: !is_periodic && state.next_due_ms.is_some() && state.next_due_ms <= known_at_ms,
-            unlisted_failures: Some(state.failure_ranges.paged_runs()).filter(|count| *count > 0),
+            unlisted_failures: Some(state.open_failures().count_unlisted()).filter(|count| *count > 0),
             original_api: stored.unexpected_api.map(|api| api == Api::Original),
         },
         body: body.filter(|body| stored.callback.form == BodyForm::Json && body.contains(is_control)),

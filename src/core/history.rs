@@ -12,12 +12,12 @@
 //! | `ApplyRule::KeepLedgers` | 0.4.0 | A period ledger has no metadata, and is discarded when its task loses `period` |
 //! | `ApplyRule::KeepCauses` | 0.5.0 | The response that explains an open failure is evicted like any other |
 //! | `ApplyRule::KeepWork` | 0.7.0 | Open failures are forgotten after a time, or when there are many. Lost runs leave no failure. A late extension of a calendar counts only from its time. A running job ignores the heartbeat that a later report declares. A task with an owner expires while its schedule has runs left. A finished task expires before the end of its `history`. Missed periods are never in doubt. The list of runs does not record repairs |
+//! | `ApplyRule::FindFailures` | 0.8.0 | A job's late doubt, and a restored cluster's adoption of a job, overlook the run's failure unless it is a recent one. A late success overlooks it in a page of ranges. Dropping a retry whose work is done also drops the retries that wait for room |
 //!
 //! Every leader turns the rules of the previous release on in its [first entry](first_entry_of_leader), and the last
-//! rule as soon as every node runs this release. Code that decides, proposes or reads on a leader asks only
-//! [`is_upgraded`], before it writes anything that the previous release cannot read. Code that applies entries asks
-//! `Batch::follows`. A leader of 0.6.0 turns its rules on a moment after its first entry, so even its entries may apply
-//! by the rules of 0.1.0, and a rule may begin in the middle of a batch.
+//! rule as soon as every node knows it. Code that applies entries asks `Batch::follows`. A leader of 0.6.0 turned its
+//! rules on a moment after its first entry, so even its entries may apply by the rules of 0.1.0, and a rule may begin
+//! in the middle of a batch.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -32,7 +32,10 @@ mod ledgers;
 #[cfg(test)]
 mod tests;
 
-pub use batch::is_upgraded;
+pub use batch::has_current_rules;
+
+/// The first release (`release.rs`) that can read [`begin_current_rules`].
+pub const CURRENT_RULES_SINCE: u16 = 8;
 
 /// A change in how operations apply. The module's table describes each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,15 +45,17 @@ pub(crate) enum ApplyRule {
     KeepLedgers,
     KeepCauses,
     KeepWork,
+    FindFailures,
 }
 
 impl ApplyRule {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
         Self::ListRuns,
         Self::TrackRuns,
         Self::KeepLedgers,
         Self::KeepCauses,
         Self::KeepWork,
+        Self::FindFailures,
     ];
 
     /// Whether the rule applies from `op` on, including `op` itself.
@@ -74,10 +79,9 @@ impl ApplyRule {
                 Op::Tracking(_) | Op::ChangeSchedule(..) | Op::Period(_) | Op::Ledger(_)
             ),
             Self::KeepLedgers => matches!(op, Op::Ledger(_)) || Self::KeepCauses.begins_with(op),
-            Self::KeepCauses => {
-                matches!(op, Op::Tracking(op) if matches!(**op, TrackingOp::KeepCauses | TrackingOp::KeepWork))
-            }
-            Self::KeepWork => matches!(op, Op::Tracking(op) if matches!(**op, TrackingOp::KeepWork)),
+            Self::KeepCauses => is_tracking_op(op, &TrackingOp::KeepCauses) || Self::KeepWork.begins_with(op),
+            Self::KeepWork => is_tracking_op(op, &TrackingOp::KeepWork) || Self::FindFailures.begins_with(op),
+            Self::FindFailures => is_tracking_op(op, &TrackingOp::FindFailures),
         }
     }
 
@@ -89,6 +93,7 @@ impl ApplyRule {
             Self::KeepLedgers => (AuxKind::LedgersKept, ""),
             Self::KeepCauses => (AuxKind::Tracking, "causes"),
             Self::KeepWork => (AuxKind::Tracking, "work"),
+            Self::FindFailures => (AuxKind::Tracking, "find"),
         };
         let order = order.into();
         AuxKey { kind, order, home }
@@ -98,9 +103,15 @@ impl ApplyRule {
         match self {
             // This marker later holds the group's counters.
             Self::TrackRuns => GroupTracking::default().encode(),
-            Self::ListRuns | Self::KeepLedgers | Self::KeepCauses | Self::KeepWork => stored::versioned(ROW_V1, &()),
+            Self::ListRuns | Self::KeepLedgers | Self::KeepCauses | Self::KeepWork | Self::FindFailures => {
+                stored::versioned(ROW_V1, &())
+            }
         }
     }
+}
+
+fn is_tracking_op(op: &Op<'_>, wanted: &TrackingOp) -> bool {
+    matches!(op, Op::Tracking(op) if **op == *wanted)
 }
 
 /// The operations with which `node` claims the leadership of a group. The first reply has the new generation.
@@ -116,7 +127,7 @@ pub fn first_entry_of_leader(group: GroupId, node: NodeId) -> EncodedOps {
 /// The operation that turns on every rule of this release. Repeating it changes nothing. The previous release
 /// cannot read it.
 pub fn begin_current_rules() -> Op<'static> {
-    Op::Tracking(Box::new(TrackingOp::KeepWork))
+    Op::Tracking(Box::new(TrackingOp::FindFailures))
 }
 
 /// Remembers which rules a store's group is known to follow, to save a read for each batch.

@@ -163,7 +163,7 @@ pub fn facets_of(state: &TaskState) -> impl Iterator<Item = Facet> {
 }
 
 fn facets_of_listed_task(state: &TaskState, namespace: &str) -> Vec<Facet> {
-    let has_failures = state.has_failures();
+    let has_failures = state.failures.has_recent_or_ranges();
     let is_pending = state.life == Life::Pending;
 
     let mut facets = Vec::with_capacity(8);
@@ -206,7 +206,7 @@ fn facets_of_listed_task(state: &TaskState, namespace: &str) -> Vec<Facet> {
         facets.push(calendar.users());
         facets.push(calendar.users_as_of(state.calendar_ms));
     }
-    facets.extend(state.failure_times_ms().map(Facet::FailedAt));
+    facets.extend(state.failures.indexed_times_ms().map(Facet::FailedAt));
     facets
 }
 

@@ -4,20 +4,19 @@ use std::time::Duration;
 
 use xcron_cluster::raft::Group;
 use xcron_cluster::router::LeaderHints;
-use xcron_core::history::{begin_current_rules, is_upgraded};
-use xcron_core::release::RELEASE;
+use xcron_core::history::{CURRENT_RULES_SINCE, begin_current_rules, has_current_rules};
 use xcron_storage::store::StoreError;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Upgrades the group if all nodes are known to run this release. Returns whether the group is upgraded.
 pub(crate) async fn try_upgrade(group: &Group, nodes: &dyn LeaderHints) -> Result<bool, StoreError> {
-    if is_upgraded(group.store().as_ref())? {
+    if has_current_rules(group.store().as_ref())? {
         return Ok(true);
     }
 
     let knows_all_replicas = group.members().members.keys().all(|node| nodes.knows(*node));
-    if !knows_all_replicas || nodes.release() < RELEASE {
+    if !knows_all_replicas || nodes.release() < CURRENT_RULES_SINCE {
         return Ok(false);
     }
     Ok(group.propose_waiting(&begin_current_rules()).await.is_ok())

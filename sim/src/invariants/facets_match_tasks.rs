@@ -123,18 +123,18 @@ fn facets(spec: Option<&StoredTask>, state: &TaskState) -> BTreeSet<(u8, u64)> {
     );
     facets.extend(state.pause.iter().map(|_| (PAUSED, 0)));
     facets.insert((TARGET, u64::from_be_bytes(*target)));
+    let failures = state.open_failures();
     facets.extend(
-        state
-            .failed
+        failures
             .iter()
-            .chain(&state.tracking.redriven)
-            .map(|outcome| (FAILED_AT, outcome.at_ms)),
+            .map(|failure| (FAILED_AT, failure.range_ms.unwrap_or(failure.outcome.at_ms))),
     );
     let namespace = spec.map_or("default", |spec| spec.id.namespace());
     facets.extend((state.life == Life::Pending).then(|| (PENDING, label("", namespace))));
-    let ranges = state.failure_ranges.listed();
-    facets.extend(ranges.iter().map(|range| (FAILED_AT, range.listed_ms)));
-    facets.extend((!state.failed.is_empty() || !ranges.is_empty()).then_some((FAILED, 0)));
+    let is_failed = failures
+        .iter()
+        .any(|failure| !failure.is_being_retried || failure.range_ms.is_some());
+    facets.extend(is_failed.then_some((FAILED, 0)));
     facets.extend(state.live.iter().any(LiveFire::is_running).then_some((RUNNING, 0)));
     // Each running or stopping job counts for its flow and for all flows. The last byte tells the jobs of one task apart.
     let flow = u64::from_be_bytes(

@@ -71,7 +71,7 @@ fn life(state: &TaskState) -> Option<String> {
     let is_owing = state.next_due_ms.is_some() || !state.live.is_empty();
     let is_kept_for_ever = state.expire_ms.is_none();
     let is_pending = state.life == Life::Pending;
-    let waits_for_person = state.life == Life::Finished && state.has_failures();
+    let waits_for_person = state.life == Life::Finished && !state.open_failures().is_empty();
     let is_right = is_owing == is_pending && (is_kept_for_ever == is_pending || waits_for_person);
     (!is_right).then(|| {
         format!(

@@ -9,8 +9,8 @@ use xcron_core::reason::{NoAnswer, Reason};
 use xcron_core::stored;
 use xcron_core::target::{Target, target_of};
 use xcron_core::task::{
-    Bounds, Callback, Definition, Delivery, FireKey, GONE, HistoryLimit, Life, LiveFire, Misfire, Outcome, Overlap,
-    Phase, Schedule, Task, TaskState, Verdict,
+    Bounds, Callback, Definition, Delivery, FailureStore, FireKey, GONE, HistoryLimit, Life, LiveFire, Misfire,
+    Outcome, Overlap, Phase, Schedule, Task, TaskState, Verdict,
 };
 
 /// Placeholder reason, because format 1 does not record why an attempt got no response or why a run is retried.
@@ -64,7 +64,7 @@ fn task_state(old: &old::State, callback_target: Target, encoded_task: Option<&[
         // These are derived above.
         begun: begun_runs,
         extract: fields_copied_from_definition,
-        failed: retryable_failures(old, &outcomes),
+        failures: FailureStore::of_recent(retryable_failures(old, &outcomes)),
         live: unfinished_runs,
         outcomes,
         ..defaults

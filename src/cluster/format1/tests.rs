@@ -166,7 +166,7 @@ fn outcomes_get_their_reasons_and_revisions() {
     assert_eq!(outcomes("b-retry-deleted"), [(Reason::Deleted, 1)]);
     let updates: Vec<_> = (3..11).map(|revision| (Reason::Updated, revision)).collect();
     assert_eq!(outcomes("b-updated"), updates);
-    assert_eq!(state("b-amo-500").failed.len(), 1, "it can be redriven");
+    assert_eq!(state("b-amo-500").open_failures().count(), 1, "it can be redriven");
     assert!(matches!(state("b-500").live[0].phase, Phase::Retrying { .. }));
 }
 

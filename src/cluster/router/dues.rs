@@ -70,51 +70,33 @@ impl Failures {
     /// One page of the open failures of a task, from the time `from_ms` in the index of failures on.
     pub fn of_task(view: &TaskView, from_ms: u64) -> Self {
         let mut page = Self::default();
-        if view.state.failure_ranges.is_empty() {
-            page.fires.extend(FailedFire::of(view, None));
-            page.fires.retain(|fire| fire.outcome.at_ms >= from_ms);
-            return page;
-        }
-
-        let times_ms: BTreeSet<u64> = view.state.failure_times_ms().collect();
+        let times_ms: BTreeSet<u64> = view.state.open_failures().listed_times_ms().collect();
         for &at_ms in times_ms.range(from_ms..) {
             if page.fires.len() >= TASK_PAGE_FAILURES {
                 page.next = Some(DueCursor::at(at_ms));
                 break;
             }
-            page.fires.extend(FailedFire::of(view, Some(at_ms)));
+            page.fires.extend(FailedFire::of(view, at_ms));
         }
         page
     }
 }
 
 impl FailedFire {
-    /// The open failures of a task. With `at_ms`, only those that the index of failures lists under that instant.
-    pub(super) fn of(TaskView { task, state }: &TaskView, at_ms: Option<u64>) -> impl Iterator<Item = Self> {
-        let is_wanted = move |listed_ms| at_ms.is_none_or(|at_ms| listed_ms == at_ms);
+    /// The open failures of a task that the index of failures lists under the time `at_ms`.
+    pub(super) fn of(TaskView { task, state }: &TaskView, at_ms: u64) -> impl Iterator<Item = Self> {
         let origin = origin_text(&task.definition.callback.url);
 
-        let ranges = state.failure_ranges.listed().iter();
-        let in_ranges = ranges
-            .filter(move |range| is_wanted(range.listed_ms))
-            .flat_map(|range| range.failures().map(move |outcome| (outcome, Some(range))));
-        let recent = state.all_failures().filter(move |outcome| is_wanted(outcome.at_ms));
-
-        in_ranges
-            .chain(recent.map(|outcome| (outcome, None)))
-            .map(move |(outcome, range)| Self {
-                is_redriven: match range {
-                    Some(range) => range.is_retry_requested,
-                    None => state.tracking.redriven.contains(&outcome),
-                },
-                range_ms: range.map(|range| range.listed_ms),
-                task: task.id.clone(),
-                outcome,
-                labels: state.extract.labels.clone(),
-                target: state.target,
-                origin: origin.clone(),
-                retry_rules: BulkRetryRules::of(&task.definition),
-            })
+        state.open_failures().listed_at(at_ms).map(move |failure| Self {
+            task: task.id.clone(),
+            outcome: failure.outcome,
+            is_redriven: failure.is_being_retried,
+            range_ms: failure.range_ms,
+            labels: state.extract.labels.clone(),
+            target: state.target,
+            origin: origin.clone(),
+            retry_rules: BulkRetryRules::of(&task.definition),
+        })
     }
 }
 

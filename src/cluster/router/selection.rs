@@ -423,7 +423,7 @@ impl TimelineQuery {
                 let run_starts = timers.filter(|(_, timer)| timer.kind == TimerKind::Fire);
                 entries.extend(run_starts.map(|(at_ms, _)| entry_at(at_ms)));
             }
-            Timeline::Failures => entries.extend(state.failure_times_ms().map(entry_at)),
+            Timeline::Failures => entries.extend(state.open_failures().listed_times_ms().map(entry_at)),
         }
     }
 

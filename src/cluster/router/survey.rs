@@ -260,7 +260,7 @@ impl SurveyedTask {
         }
 
         let may_be_overdue = may_owe(&state, now_ms);
-        let has_unresolved_failures = state.has_failures();
+        let has_unresolved_failures = !state.open_failures().is_empty();
         let ending_run = gone::ending_run(store, key, &state)?;
         if !may_be_overdue && !has_unresolved_failures && ending_run.is_none() {
             return Ok(None);

@@ -104,7 +104,7 @@ impl Router {
                 all.found
                     .get(&place.key)
                     .into_iter()
-                    .flat_map(|view| FailedFire::of(view, Some(place.at_ms))),
+                    .flat_map(|view| FailedFire::of(view, place.at_ms)),
             );
         }
         Failures {

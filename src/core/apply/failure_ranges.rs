@@ -1,16 +1,19 @@
 //! Keeps the failures and lost runs that must never be forgotten (`features/lost.rs`), and feeds their retries to the
 //! dispatcher. `task/failure_ranges.rs` describes how they are stored.
 
-use crate::apply::fire::{finish_if_done, keep_failed, skip};
+use crate::apply::fire::{finish_if_done, skip};
 use crate::apply::write::{queue, queue_scheduled_run};
 use crate::apply::{Batch, View};
 use crate::history::ApplyRule;
 use crate::op::Reply;
 use crate::op::tracking::LostRuns;
 use crate::task::failure_ranges::FailurePage;
-use crate::task::{FireKey, Life, Outcome, TaskState, Trigger, Verdict};
+use crate::task::{FireKey, Life, Outcome, RunRef, TaskState, Trigger, Verdict};
 use xcron_types::id::TaskKey;
 use xcron_types::limits::{FAILED_MS_MAX, REPLAYS_MAX};
+
+/// How many of a task's newest pages are searched for the run of a late report. Each has 256 ranges.
+const PAGES_SEARCHED_MAX: usize = 64;
 
 impl<V: View> Batch<'_, V> {
     /// Skips the due times that the leader has listed, and keeps each as an open failure.
@@ -36,7 +39,7 @@ impl<V: View> Batch<'_, V> {
             let skipped = *state.outcomes.last().expect("`skip` adds an outcome");
             for &due_ms in &lost.dues_ms {
                 // Dating each by its due time spreads a long outage over the pages of the list of failures.
-                state.failure_ranges.push(Outcome {
+                state.failures.open_in_ranges(Outcome {
                     fire: FireKey::scheduled(due_ms),
                     count: 1,
                     at_ms: due_ms,
@@ -78,40 +81,45 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         };
         for mut outcome in skipped {
-            if state.failure(outcome.run()).is_some() || !task.definition.keeps_skipped_run(outcome.reason) {
+            if state.failures.has_in_recent_or_ranges(outcome.run())
+                || !task.definition.keeps_skipped_run(outcome.reason)
+            {
                 continue;
             }
             // The leader has not listed these due times, as after an undelete, so they become a summary entry.
             if outcome.count > 1 {
                 outcome.verdict = Verdict::Failed;
             }
-            keep_failed(state, outcome);
+            state.failures.open(outcome);
         }
         Ok(())
     }
 
     /// Keeps the task's ranges within their bound, and starts the requested retries that have room at `at_ms`.
-    pub(super) fn maintain_failure_ranges(&mut self, key: TaskKey, at_ms: u64) -> Result<(), V::Error> {
+    pub(crate) fn maintain_failure_ranges(&mut self, key: TaskKey, at_ms: u64) -> Result<(), V::Error> {
         loop {
             let (loaded, _) = self.load_task(key)?;
-            let Some(state) = loaded.state.as_mut().filter(|state| !state.failure_ranges.is_empty()) else {
+            let Some(state) = loaded
+                .state
+                .as_mut()
+                .filter(|state| !state.failures.ranges().is_empty())
+            else {
                 return Ok(());
             };
 
             if state.replays() < REPLAYS_MAX
-                && let Some(failure) = state.failure_ranges.take_requested()
+                && let Some(failure) = state.failures.begin_requested_retry()
             {
-                state.tracking.edit(|tracked| tracked.redriven.push(failure));
                 start_retry(state, &failure, at_ms);
                 // The retry may share its timer with a run that has just ended, and so add nothing to the due index.
                 loaded.refresh_dispatcher();
-            } else if let Some((number, page)) = state.failure_ranges.take_surplus_page() {
+            } else if let Some((number, page)) = state.failures.take_surplus_page() {
                 self.put_row(FailurePage::row(key, number), &page)?;
-            } else if let Some(number) = state.failure_ranges.page_to_restore() {
+            } else if let Some(number) = state.failures.ranges().page_to_restore() {
                 let page = self.row(&FailurePage::row(key, number))?.unwrap_or_default();
                 self.remove_row(FailurePage::row(key, number))?;
                 if let Some(state) = self.state_mut(key) {
-                    state.failure_ranges.restore_page(page);
+                    state.failures.restore_page(page);
                 }
             } else {
                 return Ok(());
@@ -119,11 +127,30 @@ impl<V: View> Batch<'_, V> {
         }
     }
 
+    /// Moves the failure of `run` into the task's state, if it is in a page. The caller must maintain the ranges.
+    pub(crate) fn restore_paged_failure(&mut self, key: TaskKey, run: RunRef) -> Result<(), V::Error> {
+        let page_count = match self.load_state(key)? {
+            Some(state) if !state.open_failures().contains(run) => state.failures.ranges().page_count(),
+            _ => return Ok(()),
+        };
+
+        for number in (0..page_count).rev().take(PAGES_SEARCHED_MAX) {
+            let row = FailurePage::row(key, number);
+            let mut page: FailurePage = self.row(&row)?.unwrap_or_default();
+            if let Some(state) = self.state_mut(key)
+                && state.failures.restore_from_page(&mut page, run)
+            {
+                return self.put_row(row, &page);
+            }
+        }
+        Ok(())
+    }
+
     /// Like [`Self::expire`], but keeps a finished task whose open failures wait for a person.
     pub(super) fn expire_unless_failed(&mut self, key: TaskKey, at_ms: u64) -> Result<Reply, V::Error> {
         let is_expiring_with_failures = self.load_state(key)?.is_some_and(|state| {
             let is_expiring = state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms);
-            is_expiring && state.life == Life::Finished && state.has_failures()
+            is_expiring && state.life == Life::Finished && state.failures.has_recent_or_ranges()
         });
         if !is_expiring_with_failures || !self.keeps_every_failure(key)? {
             return self.expire(key, at_ms);

@@ -1,8 +1,9 @@
 //! Maintains a task's open failures: its failed runs that still need attention. A failure stays open until its work is
 //! done, or a person marks it as resolved.
 
-use crate::apply::fire::{cancel, conclude, finish_if_done, keep_failed};
+use crate::apply::fire::{cancel, conclude, finish_if_done};
 use crate::apply::{Batch, Tally, View};
+use crate::history::ApplyRule;
 use crate::reason::Reason;
 use crate::task::{FireKey, Life, LiveFire, Outcome, RunRef, TaskState, Verdict};
 use crate::template::uses_last_success;
@@ -16,7 +17,7 @@ pub(crate) const NO_NOTE: &str = "";
 impl<V: View> Batch<'_, V> {
     /// Updates the task's open failures (failed runs that still need attention) after an operation.
     ///
-    /// The operation has already added its own failures to `state.failed`. `failures_before` has that list's entries
+    /// The operation has already added its own failures to the recent ones. `failures_before` has that list's entries
     /// from before the operation, and for an undelete also the failures that it has added. The outcomes of the runs
     /// that the operation has ended are in `state.outcomes`, from the index `first_new_outcome` on.
     pub(crate) fn track_failures(
@@ -35,9 +36,12 @@ impl<V: View> Batch<'_, V> {
         };
 
         // A manual retry that has ended either closes its failure or leaves it open.
-        record_manual_retry_results(state, first_new_outcome, operation_ms);
+        self.record_manual_retry_results(key, first_new_outcome, operation_ms)?;
         self.keep_lost_runs(key, first_new_outcome)?;
-        if self.state_mut(key).is_none_or(|state| state.open_failures() == 0) {
+        if self
+            .state_mut(key)
+            .is_none_or(|state| state.open_failures().count() == 0)
+        {
             return Ok(());
         }
 
@@ -48,7 +52,48 @@ impl<V: View> Batch<'_, V> {
         self.maintain_failure_ranges(key, operation_ms)
     }
 
-    /// Handles the failures that an operation has evicted from the size-limited list `state.failed`. A task that keeps
+    /// Handles the manual retries (redrives) that have just ended. Their outcomes start at the index `first_new_outcome`.
+    ///
+    /// Starting a retry takes the original failure out of the recent ones. If the retry has succeeded, that failure is now
+    /// marked as resolved. Otherwise the retry's own outcome takes its place in the list.
+    pub(super) fn record_manual_retry_results(
+        &mut self,
+        key: TaskKey,
+        first_new_outcome: usize,
+        at_ms: u64,
+    ) -> Result<(), V::Error> {
+        let knows_own_cancels = self.follows(ApplyRule::FindFailures)?;
+        let Some(state) = self.state_mut(key) else {
+            return Ok(());
+        };
+
+        for index in first_new_outcome..state.outcomes.len() {
+            let outcome = state.outcomes[index];
+            if !outcome.fire.trigger.is_redrive() {
+                continue;
+            }
+
+            if outcome.verdict == Verdict::Delivered {
+                state.resolve(outcome.run(), ResolvedBy::Redrive, at_ms, NO_NOTE);
+            } else if !state.failures.recent().contains(&outcome) {
+                // The retry was cancelled or skipped. Had it failed, it would have been added to the list when it ended.
+                state.failures.open(outcome);
+
+                // Whoever cancels a retry does not want the waiting ones to take its place. But if its run is resolved,
+                // xcron has cancelled it as unnecessary.
+                let is_unnecessary = knows_own_cancels && state.tracking.is_resolved(outcome.run());
+                if outcome.verdict == Verdict::Cancelled && !is_unnecessary {
+                    state.failures.cancel_requested_retries();
+                }
+
+                // A failure can be retried for `FAILED_MS_MAX`, so keep a finished task at least that long.
+                state.expire_ms = state.expire_ms.map(|expire_ms| expire_ms.max(at_ms + FAILED_MS_MAX));
+            }
+        }
+        Ok(())
+    }
+
+    /// Handles the failures that an operation has evicted from the size-limited list of recent ones. A task that keeps
     /// every failure moves them into its ranges, and any other recurring task counts them.
     fn keep_evicted_failures(
         &mut self,
@@ -73,7 +118,7 @@ impl<V: View> Batch<'_, V> {
         };
         if keeps_every_failure {
             for failure in evicted.extract_if(.., |failure| !failure.is_count()) {
-                state.failure_ranges.push(failure);
+                state.failures.open_in_ranges(failure);
             }
         }
         if state.is_recurring() {
@@ -170,9 +215,9 @@ impl<V: View> Batch<'_, V> {
 
 /// Finds the latest outcome of `run` in the task's history, or else among its open failures.
 fn latest_outcome_of(state: &TaskState, run: RunRef) -> Option<Outcome> {
-    let mut outcomes = state.failed.iter().chain(&state.outcomes);
+    let mut outcomes = state.failures.recent().iter().chain(&state.outcomes);
     let latest = outcomes.rfind(|outcome| outcome.run() == run).copied();
-    latest.or_else(|| state.failure_ranges.get(run))
+    latest.or_else(|| state.failures.ranges().get(run))
 }
 
 /// Whether a late success of `run` has been recorded already.
@@ -206,34 +251,6 @@ fn resolve_as_late_success(state: &mut TaskState, run: RunRef, at_ms: u64) {
     state.resolve(run, ResolvedBy::LateSuccess, at_ms, NO_NOTE);
 }
 
-/// Handles the manual retries (redrives) that have just ended. Their outcomes start at the index `first_new_outcome`.
-///
-/// Starting a retry takes the original failure out of `state.failed`. If the retry has succeeded, that failure is now
-/// marked as resolved. Otherwise the retry's own outcome takes its place in the list.
-pub(super) fn record_manual_retry_results(state: &mut TaskState, first_new_outcome: usize, at_ms: u64) {
-    for index in first_new_outcome..state.outcomes.len() {
-        let outcome = state.outcomes[index];
-        if !outcome.fire.trigger.is_redrive() {
-            continue;
-        }
-
-        if outcome.verdict == Verdict::Delivered {
-            state.resolve(outcome.run(), ResolvedBy::Redrive, at_ms, NO_NOTE);
-        } else if !state.failed.contains(&outcome) {
-            // The retry was cancelled or skipped. Had it failed, it would have been added to the list when it ended.
-            keep_failed(state, outcome);
-
-            // Whoever cancels a retry does not want the waiting ones to take its place.
-            if outcome.verdict == Verdict::Cancelled {
-                state.failure_ranges.cancel_retries();
-            }
-
-            // A failure can be retried for `FAILED_MS_MAX`, so keep a finished task at least that long.
-            state.expire_ms = state.expire_ms.map(|expire_ms| expire_ms.max(at_ms + FAILED_MS_MAX));
-        }
-    }
-}
-
 struct FailedRun {
     run: RunRef,
     /// The retry that a client has requested, if that has not started yet.
@@ -244,7 +261,7 @@ struct FailedRun {
 /// still queued.
 fn failures_not_being_retried(state: &TaskState) -> Vec<FailedRun> {
     let mut failures = Vec::new();
-    for failed in &state.failed {
+    for failed in state.failures.recent() {
         // A summary stands for many old failures, whose runs are no longer known.
         let is_summary = failed.is_count();
         if !is_summary {
@@ -257,14 +274,14 @@ fn failures_not_being_retried(state: &TaskState) -> Vec<FailedRun> {
 
     // Of the many failures in ranges, only those that a backfill has repeated can have been done.
     let backfills = successes(state).filter(|success| success.fire.is_backfill());
-    for failed in backfills.filter_map(|backfill| state.failure_ranges.get_scheduled(backfill.fire.due_ms)) {
+    for failed in backfills.filter_map(|backfill| state.failures.ranges().get_scheduled(backfill.fire.due_ms)) {
         failures.push(FailedRun {
             run: failed.run(),
             queued_retry: None,
         });
     }
 
-    // A run that is being retried has moved from `state.failed` to `state.live`, the list of unfinished runs.
+    // A run that is being retried has left the recent failures, and is among the unfinished runs.
     for retry in state.live.iter().filter(|live| live.fire.trigger.is_redrive()) {
         if !is_under_way(state, retry) {
             let original_run = state.run(retry.fire);
@@ -373,7 +390,7 @@ fn waiting_rerun(state: &TaskState, run: RunRef) -> Option<LiveFire> {
         .find(|live| state.run(live.fire) == run && is_waiting_rerun(live))
 }
 
-/// Keeps a count of the failures that an operation has evicted from the size-limited list `state.failed`, by adding one
+/// Keeps a count of the failures that an operation has evicted from the size-limited list of recent ones, by adding one
 /// summary entry for them.
 fn summarise_evicted_failures(state: &mut TaskState, evicted: &[Outcome]) {
     let Some(mut summary) = merge_failures(evicted.iter()) else {
@@ -385,11 +402,10 @@ fn summarise_evicted_failures(state: &mut TaskState, evicted: &[Outcome]) {
         summary.entry.has_reported_doubt = true;
     }
 
-    // Bypass the list's size limit, so that the summary evicts nothing in turn.
-    state.failed.insert(0, summary.entry);
+    state.failures.open_summary(summary.entry);
 }
 
-/// Lists the failures that an operation has evicted from the size-limited list `state.failed`, oldest first.
+/// Lists the failures that an operation has evicted from the size-limited list of recent ones, oldest first.
 fn evicted_failures<'a>(
     state: &'a TaskState,
     failures_before: &'a [Outcome],
@@ -446,7 +462,7 @@ fn is_cancellation_kept_as_failure(outcome: &Outcome) -> bool {
 
 /// Whether a failure has left the task's list without being resolved.
 fn was_evicted(state: &TaskState, failed: &Outcome) -> bool {
-    let is_listed = state.failed.iter().any(|open| open.run() == failed.run());
+    let is_listed = state.failures.recent().iter().any(|open| open.run() == failed.run());
     !is_listed && (failed.is_count() || state.tracking.resolution(failed.run()).is_none())
 }
 

@@ -6,7 +6,7 @@ use crate::op::{AttemptResult, Claim, FireRef, Reply, Reschedule, Settle, Skippe
 use crate::reason::Reason;
 use crate::task::{AttemptRecord, FireKey, Life, LiveFire, Outcome, Phase, TaskState, Trigger, Verdict};
 use xcron_types::id::NodeId;
-use xcron_types::limits::{ATTEMPTS_KEPT, FAILED_KEPT, FAILED_MS_MAX, LIVE_FIRES_MAX, RESULTS_MAX};
+use xcron_types::limits::{ATTEMPTS_KEPT, LIVE_FIRES_MAX, RESULTS_MAX};
 
 impl<V: View> Batch<'_, V> {
     pub(crate) fn settle(&mut self, settle: &Settle) -> Result<Reply, V::Error> {
@@ -30,7 +30,7 @@ impl<V: View> Batch<'_, V> {
             let was_asked = |outcome: &Outcome| {
                 outcome.fire == of.fire
                     && (outcome.reason == Reason::Cancelled
-                        || (outcome.reason == Reason::Updated && state.failed.contains(outcome)))
+                        || (outcome.reason == Reason::Updated && state.failures.recent().contains(outcome)))
             };
             if state.outcomes.iter().any(was_asked) {
                 complete_cancelled(state, settle, node, log_index);
@@ -40,13 +40,10 @@ impl<V: View> Batch<'_, V> {
         };
         record_attempt(state, settle, node, log_index);
         if settle.result == AttemptResult::Withheld {
-            keep_failed(
-                state,
-                Outcome {
-                    edits: of.revision - state.tracking.id_revision(of.revision),
-                    ..outcome(taken.fire, settle, Verdict::Skipped)
-                },
-            );
+            state.failures.open(Outcome {
+                edits: of.revision - state.tracking.id_revision(of.revision),
+                ..outcome(taken.fire, settle, Verdict::Skipped)
+            });
         }
         // A leader does not start such a fire. The bound must hold even if one does.
         let is_full = state.waiting() >= LIVE_FIRES_MAX && !taken.fire.trigger.is_aside();
@@ -312,7 +309,7 @@ pub(crate) fn conclude(state: &mut TaskState, mut outcome: Outcome, tally: &mut 
     } else {
         queue_result(state, outcome);
         if outcome.verdict == Verdict::Failed {
-            keep_failed(state, outcome);
+            state.failures.open(outcome);
         }
     }
     state.outcomes.push(outcome);
@@ -337,21 +334,6 @@ fn queue_result(state: &mut TaskState, outcome: Outcome) {
         phase: Phase::Queued { at_ms: outcome.at_ms },
     };
     put_back(state, result);
-}
-
-/// Adds a failed fire to those that a client can send again. The oldest make room for it, except for runs with
-/// their own body, which are bounded when they start.
-pub(crate) fn keep_failed(state: &mut TaskState, outcome: Outcome) {
-    let is_recent = |old: &Outcome| old.at_ms.saturating_add(FAILED_MS_MAX) >= outcome.at_ms;
-    state.failed.retain(|old| is_recent(old) || old.fire.has_own_body());
-    state.failed.push(outcome);
-
-    let mut surplus = (state.failed.len() - state.failures_with_own_body().count()).saturating_sub(FAILED_KEPT);
-    state.failed.retain(|old| {
-        let is_evicted = surplus > 0 && !old.fire.has_own_body();
-        surplus -= usize::from(is_evicted);
-        !is_evicted
-    });
 }
 
 /// Cancels every live fire and the next due time.

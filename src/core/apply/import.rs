@@ -4,6 +4,7 @@ use crate::apply::fire::finish_if_done;
 use crate::apply::undelete::record_outcomes;
 use crate::apply::{Batch, View};
 use crate::op::{Import, Op, Reply};
+use crate::task::FailureStore;
 use crate::task::TaskState;
 use crate::task::failure_ranges::FailureRanges;
 use crate::task::imported::{ExportedRuns, ImportedState};
@@ -95,18 +96,18 @@ fn set_runs(state: &mut TaskState, runs: &ExportedRuns, id_revision: u32) {
     state.live.clone_from(&runs.live);
     state.run_bodies.clone_from(&runs.bodies);
     state.results.clone_from(&runs.results);
-    state.failed.clone_from(&runs.failed);
-    state.failure_ranges = FailureRanges::of(runs.ranges.clone());
 
     let unfinished: Vec<_> = runs.live.iter().map(|live| live.fire.run(id_revision)).collect();
-    let redriven = runs.redriven.iter().filter(|failed| unfinished.contains(&failed.run()));
+    let ranges = FailureRanges::of(runs.ranges.clone());
+    state.failures = FailureStore::of(runs.failed.clone(), ranges, runs.redriven.clone());
+    state.failures.end_retries_except(&unfinished);
+
     let has_other_revision = id_revision != state.revision;
     let is_paused_with_runs = state.pause.is_some() && !state.live.is_empty();
     state.tracking.edit(|tracked| {
         tracked.id_revision = has_other_revision.then_some(id_revision);
         tracked.spent_due_times.clone_from(&runs.spent_due_times);
         tracked.due_time_kept_by_edit = runs.due_time_kept_by_edit;
-        tracked.redriven = redriven.copied().collect();
         tracked.blocks_queued_runs = is_paused_with_runs;
     });
 }

@@ -171,7 +171,7 @@ fn has_unfinished_retired_period(state: &TaskState) -> bool {
 /// `LEDGER_KEPT_MS`. The task's open failures are dropped, as in any delete.
 fn mark_as_deleted_keeping_ledger(state: &mut TaskState, at_ms: u64) {
     state.life = Life::Deleted;
-    state.failed = Vec::new();
+    state.failures.replace_recent(Vec::new());
     state.expire_ms = Some(at_ms + LEDGER_KEPT_MS);
 
     // A deleted task normally reserves its id for a while. This one has expired, so its id is free at once.

@@ -49,25 +49,18 @@ impl<V: View> Batch<'_, V> {
         if is_duplicate_request(state, redrive.stamp) {
             return Ok(Reply::Done);
         }
-        let (fire, revision) = (redrive.fire, redrive.fired_revision);
-        let mut recent = state.failed.iter();
-        let place = recent.position(|failed| failed.fire == fire && failed.revision == revision);
-        let found = match place {
-            Some(place) => Some(state.failed.remove(place)),
-            None => state.failure_ranges.get_unretried(fire, revision),
-        };
-        let Some(failed) = found else {
+        let Some(failed) = state.failures.get_unretried(redrive.fire, redrive.fired_revision) else {
             return Ok(Reply::Changed);
         };
 
         if state.replays() < REPLAYS_MAX {
-            state.failure_ranges.remove(failed.run());
-            state
-                .tracking
-                .edit(|tracked| tracked.redriven.extend(is_tracking.then_some(failed)));
+            state.failures.begin_retry(failed);
+            if !is_tracking {
+                state.failures.end_retries_except(&[]);
+            }
             start_retry(state, &failed, redrive.stamp.at_ms);
         } else {
-            state.failure_ranges.request_retry(failed);
+            state.failures.request_retry(failed);
         }
         remember_request(state, redrive.stamp);
         self.maintain_failure_ranges(redrive.key, redrive.stamp.at_ms)?;

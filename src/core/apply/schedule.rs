@@ -2,7 +2,7 @@
 //! the next run) that postpones the run past later due times.
 
 use crate::apply::failures::cancel_runs;
-use crate::apply::fire::{cancel, keep_failed, skip};
+use crate::apply::fire::{cancel, skip};
 use crate::apply::write::{queue_scheduled_run, skip_paused_due_times};
 use crate::apply::{Batch, LoadedTask, Tally, View};
 use crate::op::tracking::{NextDue, ScheduleChange};
@@ -172,6 +172,6 @@ fn cancel_as_failures(state: &mut TaskState, runs: &[FireKey], at_ms: u64, metri
     cancel_runs(state, |run| runs.contains(&run.fire), (at_ms, Reason::Updated), metrics);
 
     for index in first_cancelled..state.outcomes.len() {
-        keep_failed(state, state.outcomes[index]);
+        state.failures.open(state.outcomes[index]);
     }
 }

@@ -120,7 +120,7 @@ impl Model {
             assert!(state.answered.len() <= ANSWERED_KEPT);
             assert_eq!(state.life == Life::Pending, state.expire_ms.is_none());
             assert!(state.waiting() <= LIVE_FIRES_MAX && state.outcomes.len() <= OUTCOMES_KEPT);
-            assert!(state.replays() <= REPLAYS_MAX && state.failed.len() <= FAILED_KEPT);
+            assert!(state.replays() <= REPLAYS_MAX && state.failures.recent().len() <= FAILED_KEPT);
             assert_eq!(state.life == Life::Deleted, !self.tasks.borrow().contains_key(key));
         }
         assert_eq!(*self.dues.borrow(), wanted);

@@ -1,7 +1,6 @@
 //! Keeps [`crate::task::tracking`] (a task's record of resolved failures, workers on its jobs and used-up due times) up
 //! to date, by comparing a task before and after each operation.
 
-use crate::apply::failures::record_manual_retry_results;
 use crate::apply::spent::{ScheduleSnapshot, track_schedule};
 use crate::apply::write::{is_duplicate_request, remember_request};
 use crate::apply::{Batch, View};
@@ -15,7 +14,7 @@ use crate::reason::Reason;
 use crate::secondary_index;
 use crate::task::lifecycle::{ClearedState, Restarts};
 use crate::task::parked::ParkedRun;
-use crate::task::tracking::{Execution, ExecutionStatus, Tracked, Tracking};
+use crate::task::tracking::{Execution, ExecutionStatus, StoredTracking, Tracked, Tracking};
 use crate::task::{FireKey, Life, LongJob, Outcome, PauseState, RunRef, TaskState};
 use xcron_types::id::TaskKey;
 use xcron_types::limits::STOPPING_SILENCE_MS;
@@ -51,7 +50,7 @@ impl TaskSnapshot {
             // A retired ledger is the record of finished periods that remains after a delete or the removal of
             // `period`.
             has_retired_ledger: state.retired_ledger.is_some(),
-            failed: state.failed.clone(),
+            failed: state.failures.recent().to_vec(),
             life: state.life,
             pause: state.pause.clone(),
             // This is set if clients have restarted the task's delay (`schedule.after`).
@@ -78,7 +77,11 @@ impl<V: View> Batch<'_, V> {
     pub(crate) fn apply_tracking_op(&mut self, op: &TrackingOp) -> Result<Reply, V::Error> {
         match *op {
             // These need no handler. `Batch::apply` turns their rules on before this call, and parks the run after it.
-            TrackingOp::Start | TrackingOp::KeepCauses | TrackingOp::KeepWork | TrackingOp::Park(_) => Ok(Reply::Done),
+            TrackingOp::Start
+            | TrackingOp::KeepCauses
+            | TrackingOp::KeepWork
+            | TrackingOp::FindFailures
+            | TrackingOp::Park(_) => Ok(Reply::Done),
 
             // A freeze makes the Raft group refuse writes and stop sending callbacks. It proceeds in stages.
             TrackingOp::Freeze(stage) => self.advance_freeze(stage),
@@ -206,7 +209,8 @@ impl<V: View> Batch<'_, V> {
     }
 
     fn resolve_by_person(&mut self, key: TaskKey, run: RunRef, note: &str, stamp: Stamp) -> Result<Reply, V::Error> {
-        let is_open = |state: &&mut TaskState| !is_duplicate_request(state, stamp) && state.failure(run).is_some();
+        let is_open =
+            |state: &&mut TaskState| !is_duplicate_request(state, stamp) && state.failures.has_in_recent_or_ranges(run);
         let Some(state) = self.load_state(key)?.filter(is_open) else {
             return Ok(Reply::Changed);
         };
@@ -240,7 +244,8 @@ impl<V: View> Batch<'_, V> {
             save_for_undelete(state, op, before);
         }
         state.tracking = Tracking::default();
-        state.failure_ranges.cancel_retries();
+        state.failures.end_retries_except(&[]);
+        state.failures.cancel_requested_retries();
 
         // A delete normally moves the task's ledger (its record of finished periods) to `retired_ledger`. A ledger that
         // is not upgraded stays in `ledger`, and must be kept up to date there.
@@ -311,8 +316,10 @@ impl<V: View> Batch<'_, V> {
                 .find(|ended| ended.fire.has_own_body())
                 .map(|ended| ended.at_ms)
         {
-            record_manual_retry_results(state, before.outcome_count, at_ms);
-            forget_finished_manual_retries(state);
+            self.record_manual_retry_results(before.key, before.outcome_count, at_ms)?;
+            if let Some(state) = self.state_mut(before.key) {
+                forget_finished_manual_retries(state);
+            }
         }
 
         // An operation may be wrapped in a precondition on the task's calendar, which does not matter here.
@@ -337,6 +344,7 @@ fn can_undelete_without_extra_state(tombstone: &TaskState, before: &TaskSnapshot
         && tombstone.answered.len() <= 1
         && tombstone.outcomes.len() <= before.outcome_count + 1
         && tombstone.tracking == Tracking::default()
+        && tombstone.failures.retried().is_empty()
         && before.failed.is_empty()
         && before.jobs.is_empty()
         && before.pause.is_none()
@@ -362,7 +370,7 @@ fn state_for_undelete(tombstone: &TaskState, before: &TaskSnapshot) -> ClearedSt
         runs: runs_ended_by_delete.to_vec(),
         failed: failures.copied().collect(),
         pause: before.pause.clone(),
-        tracking: tombstone.tracking.clone(),
+        tracking: StoredTracking::of(&tombstone.tracking, tombstone.failures.retried()).into_owned(),
         series: before.countdown_restarts,
     }
 }
@@ -392,19 +400,17 @@ fn failed_run_of(state: &TaskState, attempt: &Settle) -> Option<RunRef> {
     let revision_in_run_id = state.tracking.id_revision(attempt.of.revision);
     let run = attempt.of.fire.run(revision_in_run_id);
 
-    state.failure(run).map(|_| run)
+    state.failures.has_in_recent_or_ranges(run).then_some(run)
 }
 
 /// Drops the failures whose manual retry (redrive) has ended from the list of those being retried.
 fn forget_finished_manual_retries(state: &mut TaskState) {
-    if state.tracking.redriven.is_empty() {
+    if state.failures.retried().is_empty() {
         return;
     }
 
     let unfinished: Vec<_> = state.live.iter().map(|live| state.run(live.fire)).collect();
-    state
-        .tracking
-        .edit(|tracked| tracked.redriven.retain(|failed| unfinished.contains(&failed.run())));
+    state.failures.end_retries_except(&unfinished);
 }
 
 /// Builds the `Execution` (the record of one worker's work) for a running job, as yet unclaimed by any worker.

@@ -76,7 +76,7 @@ impl<V: View> Batch<'_, V> {
             finish_if_done(state, op.expire_ms);
         }
 
-        // The list `state.failed` has a size limit. `track_failures` compares it with `all_failures`, to keep a count
+        // The list of recent failures has a size limit. `track_failures` compares it with `all_failures`, to keep a count
         // of those that did not fit.
         self.track_failures(op.key, &all_failures, first_new_outcome)
     }
@@ -114,8 +114,12 @@ fn reopen(state: &mut TaskState, deleted_revision: u32) {
 
     state.life = Life::Pending;
     state.expire_ms = None;
-    state.failed = cleared.failed;
-    state.tracking = cleared.tracking;
+    state.failures.replace_recent(cleared.failed);
+
+    // The delete has cancelled the manual retries.
+    state.failures.end_retries_except(&[]);
+    (state.tracking, _) = cleared.tracking.into_parts();
+
     let countdown_restarts = cleared.series;
     state.lifecycle.set_series(countdown_restarts);
     state.lifecycle.set_saved_for_undelete(None);
@@ -149,10 +153,9 @@ fn begin_revision_keeping_runs(state: &mut TaskState, deleted_revision: u32) {
     });
 }
 
-/// Drops the records that do not survive a delete: those about the last edit, and the manual retries that it cancelled.
+/// Drops the records about the last edit, which do not survive a delete.
 fn forget_outdated_records(tracked: &mut Tracked) {
     tracked.notes.clear();
-    tracked.redriven.clear();
     tracked.due_time_kept_by_edit = None;
 }
 
@@ -168,10 +171,10 @@ fn restore_progress(state: &mut TaskState, plan: &Continuation) {
 }
 
 /// Adds `outcomes` to the task's history. Returns its old and new failures, including those that no longer fit into the
-/// size-limited list `state.failed`.
+/// size-limited list of recent ones.
 pub(super) fn record_outcomes(state: &mut TaskState, outcomes: &[Outcome], metrics: &mut Tally) -> Vec<Outcome> {
     let first_new = state.outcomes.len();
-    let mut failures = state.failed.clone();
+    let mut failures = state.failures.recent().to_vec();
     for outcome in outcomes {
         conclude(state, *outcome, metrics);
     }

@@ -100,7 +100,7 @@ impl<V: View> Batch<'_, V> {
         state.retire_ledger((delete.at_ms, Reason::Deleted), tally);
         cancel_all(state, delete.at_ms, Reason::Deleted, tally);
         state.life = Life::Deleted;
-        state.failed = Vec::new();
+        state.failures.replace_recent(Vec::new());
         state.expire_ms = Some(delete.expire_ms);
         if let Some(ledger) = state.ledger.as_mut().or(state.retired_ledger.as_mut()) {
             ledger.id_reserved_until_ms = delete.expire_ms;

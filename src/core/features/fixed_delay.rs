@@ -142,12 +142,11 @@ fn makes_up_for_earlier_failures(state: &TaskState, ended_run: &Outcome) -> bool
 /// Closes the failures whose request `success` has repeated. A failure in doubt may have left half of its work behind,
 /// so it waits for a person.
 fn resolve_earlier_failures(state: &mut TaskState, success: &Outcome) {
-    let is_repeated = |failed: &mut Outcome| {
+    let is_repeated = |failed: &Outcome| {
         failed.fire.due_ms < success.fire.due_ms && !failed.is_in_doubt() && !failed.fire.has_own_body()
     };
-    let closed: Vec<Outcome> = state.failed.extract_if(.., is_repeated).collect();
 
-    for failed in closed {
+    for failed in state.failures.take_recent(is_repeated) {
         state.resolve(failed.run(), ResolvedBy::LaterRun, success.at_ms, "");
     }
 }

@@ -328,7 +328,7 @@ fn decide_rerun_and_expiry(
     };
 
     // A finished task is kept longer if it has failures.
-    let has_failures = !has_succeeded || state.has_failures();
+    let has_failures = !has_succeeded || state.open_failures().any_besides_retries();
 
     Ending {
         attempts,
@@ -389,7 +389,7 @@ pub fn decide_cancel(view: &TaskView, id: Option<FireId>, stamp: Stamp, defaults
         return None;
     }
 
-    let has_failures = !state.failed.is_empty();
+    let has_failures = !state.open_failures().is_empty();
     Some(JobOp::Cancel {
         key: view.task.id.key(),
         revision: state.revision,

@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 
 use crate::reason::Reason;
-use crate::task::{Definition, Delivery, FireKey, Outcome, Task, TaskState, Verdict};
+use crate::task::{Definition, Delivery, FireKey, OpenFailure, Outcome, Task, TaskState, Verdict};
 use crate::template::uses_last_success;
 use xcron_types::failures::OmissionCause;
 use xcron_types::id::FireId;
@@ -78,11 +78,10 @@ pub struct PastRuns<'a> {
 impl PastRuns<'_> {
     /// The step for each of the sorted `dues_ms`.
     pub fn plan_backfill(&self, dues_ms: &[u64]) -> Vec<BackfillStep> {
-        let state = self.state;
-        let failures = state.failed.iter().copied().chain(state.failure_ranges.unretried());
-        let open: Vec<Outcome> = failures
-            .filter(|failure| !failure.is_count() && is_for_due_time(failure.fire))
-            .filter(|failure| dues_ms.binary_search(&failure.fire.due_ms).is_ok())
+        let failures = self.state.open_failures().iter();
+        let open: Vec<OpenFailure> = failures
+            .filter(|failure| !failure.outcome.is_count() && is_for_due_time(failure.outcome.fire))
+            .filter(|failure| dues_ms.binary_search(&failure.outcome.fire.due_ms).is_ok())
             .collect();
 
         let knows_every_backfill = self.knows_every_backfill();
@@ -95,7 +94,7 @@ impl PastRuns<'_> {
     }
 
     /// `None` means that the task has no record of `due_ms`.
-    fn step_by_records(&self, due_ms: u64, open_failures: &[Outcome]) -> Option<BackfillStep> {
+    fn step_by_records(&self, due_ms: u64, open_failures: &[OpenFailure]) -> Option<BackfillStep> {
         let is_for_it = |fire: FireKey| fire.due_ms == due_ms && is_for_due_time(fire);
         let mut outcomes = self.history.iter().filter(|outcome| is_for_it(outcome.fire));
 
@@ -105,11 +104,14 @@ impl PastRuns<'_> {
         }
 
         let rules = BulkRetryRules::of(&self.task.definition);
-        if let Some(failure) = open_failures.iter().rfind(|failure| is_for_it(failure.fire)) {
-            if rules.may_be_done(failure) {
+        if let Some(failure) = open_failures.iter().rfind(|failure| is_for_it(failure.outcome.fire)) {
+            if failure.is_being_retried {
+                return Some(BackfillStep::LeaveDone);
+            }
+            if rules.may_be_done(&failure.outcome) {
                 return Some(BackfillStep::LeaveInDoubt);
             }
-            return Some(BackfillStep::Retry(failure.run().id(self.task.id.key())));
+            return Some(BackfillStep::Retry(failure.outcome.run().id(self.task.id.key())));
         }
         if self.is_settled_otherwise(due_ms) {
             return Some(BackfillStep::LeaveDone);
@@ -133,7 +135,7 @@ impl PastRuns<'_> {
         }
     }
 
-    /// Whether the failure of `due_ms` is resolved or awaits a requested retry, or a `last_success` window includes it.
+    /// Whether the failure of `due_ms` is resolved, or a `last_success` window includes it.
     fn is_settled_otherwise(&self, due_ms: u64) -> bool {
         let (state, definition) = (self.state, &self.task.definition);
         let mut resolved = state.tracking.resolutions.iter();
@@ -141,14 +143,13 @@ impl PastRuns<'_> {
             && uses_last_success(&definition.callback)
             && due_ms > definition.bounds.start_ms.unwrap_or(self.task.created_ms);
 
-        is_in_window
-            || resolved.any(|known| known.run.due_ms == due_ms)
-            || state.failure_ranges.get_scheduled(due_ms).is_some()
+        is_in_window || resolved.any(|known| known.run.due_ms == due_ms)
     }
 
     /// Whether `failure` is among those that were too many to keep, and are only counted.
     fn is_counted_as_failed(&self, failure: &Outcome) -> bool {
-        let mut counts = self.state.failed.iter().filter(|entry| entry.is_count());
+        let entries = self.state.open_failures().condensed_without_periods();
+        let mut counts = entries.map(|entry| entry.outcome).filter(Outcome::is_count);
         counts.any(|count| count.fire.due_ms <= failure.fire.due_ms && failure.at_ms <= count.at_ms)
     }
 

@@ -34,6 +34,7 @@
 
 use crate::reason::Reason;
 use crate::task::lifecycle::{CheckedDelete, ClearedState};
+use crate::task::tracking::{StoredTracking, Tracking};
 use crate::task::{Definition, Life, Outcome, Schedule, TaskState, Trigger};
 use xcron_types::imports::{UndeleteQuery, UndeleteResult};
 use xcron_types::json::Timestamp;
@@ -136,7 +137,7 @@ fn is_worth_restoring(definition: &Definition, tombstone: &TaskState, cleared: &
     // because expiry can leave a tombstone too.
     let has_periods = definition.period.is_some() && tombstone.lifecycle.was_deleted(tombstone.revision);
     let may_get_runs_later = tombstone.extract.stays_pending;
-    let has_failures = !cleared.failed.is_empty() || !tombstone.failure_ranges.is_empty();
+    let has_failures = !cleared.failed.is_empty() || !tombstone.failures.ranges().is_empty();
 
     !cleared.runs.is_empty() || has_failures || may_get_runs_later || has_periods
 }
@@ -211,10 +212,12 @@ fn rebuild_cleared_state(outcomes: &[Outcome]) -> ClearedState {
     let cancelled = &outcomes[last_unrelated.map_or(0, |index| index + 1)..];
     let id_revision = cancelled.last().map(Outcome::id_revision);
 
-    let mut cleared = ClearedState {
+    let mut tracking = Tracking::default();
+    tracking.edit(|tracked| tracked.id_revision = id_revision);
+
+    ClearedState {
         runs: cancelled.to_vec(),
+        tracking: StoredTracking::of(&tracking, &[]).into_owned(),
         ..ClearedState::default()
-    };
-    cleared.tracking.edit(|tracked| tracked.id_revision = id_revision);
-    cleared
+    }
 }

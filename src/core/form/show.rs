@@ -321,10 +321,12 @@ pub fn tracked_outcome(ended: &Outcome, task: TaskKey, state: &TaskState) -> api
         shown.body = Some(body.json.clone());
         shown.note.clone_from(&body.note);
     }
-    shown.open = state.is_open_failure(ended);
+    let failure = state.open_failures().get(ended.run());
+    shown.open = ended.is_undone() && state.open_failures().contains(ended.run());
     let is_outside_ledger = state.ledger.is_none() || ended.fire.has_own_body();
-    shown.redriving = shown.open && is_outside_ledger && state.failure(ended.run()).is_none();
-    shown.in_doubt = ended.is_in_doubt() && resolution.is_none_or(|known| known.by != ResolvedBy::LateSuccess);
+    shown.redriving = shown.open && is_outside_ledger && failure.is_none_or(|failure| failure.is_being_retried);
+    shown.in_doubt = state.with_late_doubt(ended).is_in_doubt()
+        && resolution.is_none_or(|known| known.by != ResolvedBy::LateSuccess);
     shown.stopping = state.is_stopping(ended);
     shown.state = state.standing(ended).state.unless_implied_by(ended.verdict);
     shown.resolution = resolution.map(self::resolution);

@@ -45,8 +45,7 @@ pub(super) fn is_stored<V: View>(rule: ApplyRule, view: &V) -> Result<bool, V::E
     Ok(has_marker)
 }
 
-/// Whether the group behind `view` has applied [`super::begin_current_rules`], so that all of its replicas run this
-/// release.
-pub fn is_upgraded<V: View>(view: &V) -> Result<bool, V::Error> {
-    is_stored(ApplyRule::KeepWork, view)
+/// Whether the group behind `view` has applied [`super::begin_current_rules`].
+pub fn has_current_rules<V: View>(view: &V) -> Result<bool, V::Error> {
+    is_stored(ApplyRule::FindFailures, view)
 }

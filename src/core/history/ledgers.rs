@@ -44,7 +44,7 @@ fn convert_old_ledger(state: &mut TaskState, task: Option<&Task>) {
         state.retired_ledger = Some(ledger);
     } else {
         // The new format derives the task's list of failures from the ledger.
-        state.failed = ledger.failures();
+        state.failures.replace_recent(ledger.failures());
         state.ledger = Some(ledger);
     }
 }

@@ -442,11 +442,13 @@ impl<V: View> Decider<'_, V> {
     /// When the task expires if this write finishes it.
     fn finished_expire_ms(&self, task: &Task, state: &TaskState) -> u64 {
         let own_ms = task.definition.retention_ms.unwrap_or(self.at.retention_ms);
-        self.at.now_ms.saturating_add(if state.has_failures() {
-            own_ms.max(FAILED_MS_MAX)
-        } else {
-            own_ms
-        })
+        self.at
+            .now_ms
+            .saturating_add(if state.open_failures().any_besides_retries() {
+                own_ms.max(FAILED_MS_MAX)
+            } else {
+                own_ms
+            })
     }
 
     fn past(&self) -> Rejection {

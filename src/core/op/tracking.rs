@@ -77,7 +77,7 @@ pub enum TrackingOp {
         namespace: String,
         attempts: Vec<(TaskKey, AttemptKey)>,
     },
-    /// Turns on all rules of [`crate::history`].
+    /// Turns on all rules of [`crate::history`] up to the one with this name.
     KeepWork,
     Lose(Box<LostRuns>),
     /// Like [`crate::op::Op::Expire`], but also removes a task with open failures, because the leader's settings ask
@@ -95,6 +95,8 @@ pub enum TrackingOp {
         revision: u32,
         dues_ms: Vec<u64>,
     },
+    /// Turns on all rules of [`crate::history`].
+    FindFailures,
 }
 
 /// Due times that are skipped and become open failures ([`crate::features::lost`]).
@@ -213,6 +215,7 @@ impl TrackingOp {
             | Self::Freeze(_)
             | Self::KeepCauses
             | Self::KeepWork
+            | Self::FindFailures
             | Self::SaveOutput { .. }
             | Self::DropOutput { .. }
             | Self::MarkSpent { .. }

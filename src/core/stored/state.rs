@@ -11,9 +11,10 @@ use crate::stored::sections::{Sections, sections};
 use crate::stored::{RecordError, decode, versioned};
 use crate::target::Target;
 use crate::task::lifecycle::Lifecycle;
-use crate::task::tracking::Tracking;
+use crate::task::tracking::StoredTracking;
 use crate::task::{
-    AttemptRecord, Counts, Extract, HistoryLimit, HistoryPage, HistoryPages, Life, LiveFire, Outcome, TaskState,
+    AttemptRecord, Counts, Extract, FailureStore, HistoryLimit, HistoryPage, HistoryPages, Life, LiveFire, Outcome,
+    TaskState,
 };
 
 const STATE_V1: u8 = 1;
@@ -99,8 +100,8 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(LABELS, (!extract.labels.is_empty()).then_some(&extract.labels));
     // The other failures of a task with an upgraded ledger are derived from that.
     let failed: Cow<'_, [Outcome]> = match upgraded {
-        Some(_) => state.failures_with_own_body().collect(),
-        None => Cow::Borrowed(&state.failed),
+        Some(_) => state.failures.recent_with_own_body().collect(),
+        None => Cow::Borrowed(state.failures.recent()),
     };
     sections.put(FAILED, (!failed.is_empty()).then_some(&failed));
     sections.put(DELAY, (state.delay_ms != 0).then_some(&state.delay_ms));
@@ -127,7 +128,8 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(STAYS_PENDING, extract.stays_pending.then_some(()));
     sections.put(TEMPLATE, extract.is_template.then_some(()));
     sections.put(TEMPLATED, unless_default(&state.templated));
-    sections.put(TRACKING, unless_default(&state.tracking));
+    let tracking = StoredTracking::of(&state.tracking, state.failures.retried());
+    sections.put(TRACKING, (!tracking.is_empty()).then_some(&tracking));
     sections.put(LEDGER, state.ledger.as_ref().filter(|_| upgraded.is_none()));
     sections.put(PACKED_LEDGER, upgraded.map(PackedLedger::of));
     sections.put(RETIRED_LEDGER, state.retired_ledger.as_deref().map(PackedLedger::of));
@@ -135,7 +137,7 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(CLEARED, state.lifecycle.saved_for_undelete());
     sections.put(PARKED, unless_default(&state.tracking.parked));
     sections.put(RUN_FAILURES, unless_default(&state.run_failures));
-    sections.put(FAILURE_RANGES, unless_default(&state.failure_ranges));
+    sections.put(FAILURE_RANGES, unless_default(state.failures.ranges()));
     sections.put(IMPORTED, unless_default(&state.imported_ms));
     sections.put(HAS_REVISIONS, state.has_revisions.then_some(()));
     sections.put(RUN_BODIES, unless_default(&state.run_bodies));
@@ -173,7 +175,8 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
     }
     let mut lifecycle: Lifecycle = sections.get(WHAT, LIFECYCLE)?.unwrap_or_default();
     lifecycle.set_saved_for_undelete(sections.get(WHAT, CLEARED)?);
-    let mut tracking: Tracking = sections.get(WHAT, TRACKING)?.unwrap_or_default();
+    let tracking: StoredTracking<'_> = sections.get(WHAT, TRACKING)?.unwrap_or_default();
+    let (mut tracking, retried) = tracking.into_parts();
     if let Some(parked) = sections.get(WHAT, PARKED)? {
         tracking.edit(|tracked| tracked.parked = parked);
     }
@@ -212,8 +215,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
             calendar,
         },
         results: sections.get(WHAT, RESULTS)?.unwrap_or_default(),
-        failed,
-        failure_ranges: sections.get(WHAT, FAILURE_RANGES)?.unwrap_or_default(),
+        failures: FailureStore::of(failed, sections.get(WHAT, FAILURE_RANGES)?.unwrap_or_default(), retried),
         live: record.live.into_owned(),
         run_failures: sections.get(WHAT, RUN_FAILURES)?.unwrap_or_default(),
         outcomes: record.outcomes.into_owned(),

@@ -14,9 +14,9 @@ use crate::target::Target;
 use crate::task::run_failures::RunFailures;
 use crate::task::testing::{cron, task};
 use crate::task::{
-    Answered, Api, AttemptRecord, BodyForm, Bounds, Delivery, Exclusion, Extract, FireKey, HistoryLimit, HistoryPage,
-    HistoryPages, LiveFire, Method, Misfire, MisfirePolicy, OnResult, Outcome, Overlap, PauseState, Phase, ResultCall,
-    Schedule, Success, Task, TaskState, Trigger, Verdict, Verdicts,
+    Answered, Api, AttemptRecord, BodyForm, Bounds, Delivery, Exclusion, Extract, FailureStore, FireKey, HistoryLimit,
+    HistoryPage, HistoryPages, LiveFire, Method, Misfire, MisfirePolicy, OnResult, Outcome, Overlap, PauseState, Phase,
+    ResultCall, Schedule, Success, Task, TaskState, Trigger, Verdict, Verdicts,
 };
 
 fn plain() -> Task {
@@ -109,7 +109,7 @@ fn state_with_every_field() -> TaskState {
             labels: vec![5],
             ..Extract::default()
         },
-        failed: vec![gone()],
+        failures: FailureStore::of_recent(vec![gone()]),
         ..fresh()
     }
 }
@@ -306,7 +306,7 @@ fn ranges_of_failures_are_frozen() {
     let mut state = fresh();
     for due_ms in [10, 20, 30] {
         let fire = FireKey::scheduled(due_ms);
-        state.failure_ranges.push(Outcome { fire, ..gone() });
+        state.failures.open_in_ranges(Outcome { fire, ..gone() });
     }
     let bytes = encode_state(&state);
     let frozen = [1, 39, 18, 1, 10, 0, 0, 1, 1, 3, 1, 2, 1, 4, 3, 10, 0, 4, 0, 0, 0];

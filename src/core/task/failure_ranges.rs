@@ -1,7 +1,7 @@
 //! Stores any number of open failures in bounded space, as ranges of evenly spaced due times.
 //!
-//! `TaskState::failed` has the newest failures in full. If a task [keeps every failure](crate::features::lost), the ones that it
-//! evicts move here, and so do its lost runs. For example, a day's outage of a task that runs each minute takes six
+//! A task stores its newest failures in full. If it [keeps every failure](crate::features::lost), the ones that those
+//! evict move here, and so do its lost runs. For example, a day's outage of a task that runs each minute takes six
 //! ranges. A range knows the id and due time of each run exactly. Its runs share the reason and the attempts of the
 //! first, and their times of failure are interpolated.
 //!
@@ -66,6 +66,11 @@ impl FailureRange {
 
     pub fn failures(&self) -> impl Iterator<Item = Outcome> {
         (0..self.count).map(|index| self.nth(index))
+    }
+
+    pub(super) fn get(&self, run: RunRef) -> Option<Outcome> {
+        let failure = self.nth(self.index_near(run.due_ms)?);
+        (failure.run() == run).then_some(failure)
     }
 
     /// Whether an imported range is well-formed, and its first and last failure pass `is_valid`.
@@ -136,7 +141,7 @@ impl FailureRange {
     }
 }
 
-/// The open failures of a task that are not in `TaskState::failed`, in the order in which they were added.
+/// The open failures of a task that are not stored in full, in the order in which they were added.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailureRanges {
     ranges: Vec<FailureRange>,
@@ -190,12 +195,6 @@ impl FailureRanges {
         &self.ranges
     }
 
-    /// The listed failures that nobody has retried yet.
-    pub(crate) fn unretried(&self) -> impl Iterator<Item = Outcome> {
-        let ranges = self.ranges.iter().filter(|range| !range.is_retry_requested);
-        ranges.flat_map(FailureRange::failures)
-    }
-
     /// Finds a wanted failure that was due at `due_ms`. Returns the index of its range, and its index within that.
     fn locate(&self, due_ms: u64, is_wanted: impl Fn(&Outcome) -> bool) -> Option<(usize, u32)> {
         self.ranges.iter().enumerate().find_map(|(place, range)| {
@@ -210,12 +209,11 @@ impl FailureRanges {
     }
 
     pub(crate) fn get(&self, run: RunRef) -> Option<Outcome> {
-        let (place, index) = self.locate_run(run)?;
-        Some(self.ranges[place].nth(index))
+        self.ranges.iter().find_map(|range| range.get(run))
     }
 
     /// The failure of `fire`, unless somebody has retried it.
-    pub(crate) fn get_unretried(&self, fire: FireKey, revision: u32) -> Option<Outcome> {
+    pub(super) fn get_unretried(&self, fire: FireKey, revision: u32) -> Option<Outcome> {
         let is_wanted = |failure: &Outcome| failure.fire == fire && failure.revision == revision;
         let (place, index) = self.locate(fire.due_ms, is_wanted)?;
         let range = &self.ranges[place];
@@ -228,7 +226,7 @@ impl FailureRanges {
         Some(self.ranges[place].nth(index))
     }
 
-    pub(crate) fn push(&mut self, failure: Outcome) {
+    pub(super) fn push(&mut self, failure: Outcome) {
         self.insert(self.ranges.len(), FailureRange::of(failure));
     }
 
@@ -249,14 +247,14 @@ impl FailureRanges {
         (range.slice(index, index + 1), place + usize::from(index > 0))
     }
 
-    pub(crate) fn remove(&mut self, run: RunRef) {
+    pub(super) fn remove(&mut self, run: RunRef) {
         if let Some((place, index)) = self.locate_run(run) {
             self.cut(place, index);
         }
     }
 
     /// Records that a client has retried `failure`, which need not be in a range yet.
-    pub(crate) fn request_retry(&mut self, failure: Outcome) {
+    pub(super) fn request_retry(&mut self, failure: Outcome) {
         let (mut single, place) = match self.locate_run(failure.run()) {
             Some((place, index)) => self.cut(place, index),
             None => (FailureRange::of(failure), self.ranges.len()),
@@ -265,14 +263,26 @@ impl FailureRanges {
         self.insert(place, single);
     }
 
+    /// Marks the failure of `run` as in doubt, and takes back its requested retry.
+    pub(super) fn put_in_doubt(&mut self, run: RunRef) {
+        let Some((place, index)) = self.locate_run(run) else {
+            return;
+        };
+
+        let (mut single, place) = self.cut(place, index);
+        single.first.has_reported_doubt = true;
+        single.is_retry_requested = false;
+        self.insert(place, single);
+    }
+
     /// Removes and returns the first failure whose retry is requested.
-    pub(crate) fn take_requested(&mut self) -> Option<Outcome> {
+    pub(super) fn take_requested(&mut self) -> Option<Outcome> {
         let place = self.ranges.iter().position(|range| range.is_retry_requested)?;
         let (single, _) = self.cut(place, 0);
         Some(single.first)
     }
 
-    pub(crate) fn cancel_retries(&mut self) {
+    pub(super) fn cancel_retries(&mut self) {
         for range in &mut self.ranges {
             range.is_retry_requested = false;
         }
@@ -283,7 +293,7 @@ impl FailureRanges {
     }
 
     /// If there are too many ranges, takes the newest out. Returns their page and its number, which the caller stores.
-    pub(crate) fn take_surplus_page(&mut self) -> Option<(u32, FailurePage)> {
+    pub(super) fn take_surplus_page(&mut self) -> Option<(u32, FailurePage)> {
         if self.ranges.len() <= FAILURE_RANGES_MAX {
             return None;
         }
@@ -300,8 +310,20 @@ impl FailureRanges {
         self.pages.checked_sub(1).filter(|_| has_room)
     }
 
+    /// Moves the failure of `run` out of `page`. Returns whether the page had it.
+    pub(super) fn restore_from_page(&mut self, page: &mut FailurePage, run: RunRef) -> bool {
+        let mut paged = Self::of(std::mem::take(&mut page.0));
+        let found = paged.locate_run(run).map(|(place, index)| paged.cut(place, index));
+        page.0 = paged.ranges;
+
+        let Some((single, _)) = found else { return false };
+        self.paged_runs = self.paged_runs.saturating_sub(1);
+        self.insert(self.ranges.len(), single);
+        true
+    }
+
     /// Takes back the page that [`Self::page_to_restore`] has named.
-    pub(crate) fn restore_page(&mut self, FailurePage(ranges): FailurePage) {
+    pub(super) fn restore_page(&mut self, FailurePage(ranges): FailurePage) {
         self.pages -= 1;
         self.paged_runs = self.paged_runs.saturating_sub(count_runs(&ranges));
         self.ranges.extend(ranges);

@@ -105,7 +105,7 @@ impl TaskState {
 
     fn retryable_runs_except(&self, excluded: RunKey) -> Vec<RunKey> {
         let unfinished = self.live.iter().map(|live| live.fire);
-        let failed = self.failed.iter().map(|failed| failed.fire);
+        let failed = self.failures.recent().iter().map(|failed| failed.fire);
         unfinished
             .chain(failed)
             .map(key_across_retries)

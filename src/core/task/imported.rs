@@ -59,12 +59,12 @@ pub struct ExportedRuns {
 impl TaskState {
     /// Whether the task has never had a run, so that an import loses nothing by replacing its state.
     pub(crate) fn is_unused(&self) -> bool {
-        let has_runs = self.dues_past > 0 || self.manual_fires > 0 || self.has_failures();
+        let has_runs = self.dues_past > 0 || self.manual_fires > 0 || self.failures.has_recent_or_ranges();
         self.life == Life::Pending && !has_runs && !self.is_touched && self.any_ledger().is_none()
     }
 
     fn has_record_of(&self, run: RunRef) -> bool {
-        self.failure(run).is_some()
+        self.open_failures().contains(run)
             || self.tracking.is_resolved(run)
             || self.live.iter().any(|live| self.run(live.fire) == run)
             || self.outcomes.iter().any(|outcome| outcome.run() == run)
@@ -117,15 +117,21 @@ impl ExportedRuns {
             live: Vec::new(),
             in_doubt: Vec::new(),
             results: state.results.clone(),
-            failed: state.failed.iter().filter(is_outside_ledger).copied().collect(),
-            redriven: state
-                .tracking
-                .redriven
+            failed: state
+                .failures
+                .recent()
                 .iter()
                 .filter(is_outside_ledger)
                 .copied()
                 .collect(),
-            ranges: state.failure_ranges.listed().to_vec(),
+            redriven: state
+                .failures
+                .retried()
+                .iter()
+                .filter(is_outside_ledger)
+                .copied()
+                .collect(),
+            ranges: state.failures.ranges().listed().to_vec(),
             bodies: state.needed_bodies().cloned().collect(),
         };
 

@@ -16,13 +16,6 @@ impl TaskState {
         Some(&kept.body)
     }
 
-    pub(crate) fn failures_with_own_body(&self) -> impl Iterator<Item = Outcome> {
-        self.failed
-            .iter()
-            .copied()
-            .filter(|failure| failure.fire.has_own_body())
-    }
-
     /// The bodies of the runs that can still be sent.
     pub(crate) fn needed_bodies(&self) -> impl Iterator<Item = &KeptBody> {
         self.run_bodies.iter().filter(|kept| self.needs(kept))
@@ -30,7 +23,10 @@ impl TaskState {
 
     fn needs(&self, kept: &KeptBody) -> bool {
         self.live.iter().any(|live| kept.is_of(live.fire))
-            || self.listed_failures().any(|failure| kept.is_of(failure.fire))
+            || self
+                .failures
+                .recent_and_retried()
+                .any(|failure| kept.is_of(failure.fire))
     }
 
     pub(crate) fn has_room_for(&self, body: &RunBody) -> bool {

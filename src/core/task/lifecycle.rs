@@ -4,7 +4,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::task::outcome::Outcome;
 use crate::task::pause::PauseState;
-use crate::task::tracking::Tracking;
+use crate::task::tracking::StoredTracking;
 use xcron_types::limits::ANSWERED_KEPT;
 use xcron_types::tasks::Fired;
 
@@ -31,7 +31,7 @@ pub(crate) struct ClearedState {
     pub(crate) runs: Vec<Outcome>,
     pub(crate) failed: Vec<Outcome>,
     pub(crate) pause: Option<PauseState>,
-    pub(crate) tracking: Tracking,
+    pub(crate) tracking: StoredTracking<'static>,
     pub(crate) series: Option<Restarts>,
 }
 

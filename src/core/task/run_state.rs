@@ -116,17 +116,34 @@ impl TaskState {
     }
 
     /// The newest outcome that the task remembers of the run that had the outcome `ended`. If that is `ended`, the
-    /// task's copy is returned, because a late report may have marked it as in doubt.
+    /// task's copy is returned, because a late report may have changed it.
     fn latest_outcome(&self, ended: &Outcome) -> Outcome {
         let order = |outcome: &Outcome| (!outcome.is_unsent_retry(), outcome.at_ms, outcome.fire.number);
 
-        let remembered = self.listed_failures().chain(&self.outcomes);
+        // A range has only estimates of its failures' times, so they cannot be ordered.
+        let failure = self.open_failures().get(ended.run());
+        let exact = failure
+            .filter(|failure| failure.range_ms.is_none())
+            .map(|failure| failure.outcome);
+
+        let remembered = exact.iter().chain(&self.outcomes);
         let of_run = remembered.filter(|outcome| outcome.run() == ended.run() && !outcome.is_count());
         // Of equal elements, `max_by_key` returns the last.
         let latest = std::iter::once(ended)
             .chain(of_run)
             .max_by_key(|outcome| order(outcome));
-        *latest.unwrap_or(ended)
+        self.with_late_doubt(latest.unwrap_or(ended))
+    }
+
+    /// A copy of `ended` that is in doubt if a late report has marked the run's open failure so.
+    pub(crate) fn with_late_doubt(&self, ended: &Outcome) -> Outcome {
+        let mut outcome = *ended;
+        if ended.is_undone()
+            && let Some(failure) = self.open_failures().get(ended.run())
+        {
+            outcome.has_reported_doubt |= failure.outcome.has_reported_doubt;
+        }
+        outcome
     }
 
     /// A ledger knows how each of its periods was closed, also without a resolution.
@@ -175,13 +192,11 @@ impl TaskState {
     fn has_forgotten_resolution(&self, failure: &Outcome) -> bool {
         let resolutions = &self.tracking.resolutions;
         let may_be_evicted = resolutions.len() >= FAILED_KEPT && failure.at_ms <= resolutions[0].at_ms;
-        // Such failures are open, but the task's state does not name them.
-        let has_unnamed_failures = self.failure_ranges.paged_runs() > 0 || self.failed.iter().any(Outcome::is_count);
 
         may_be_evicted
             && failure.verdict == Verdict::Failed
             && Trigger::from(failure.fire.trigger) != Trigger::Result
-            && !has_unnamed_failures
-            && !self.is_open_failure(failure)
+            && !self.open_failures().has_unnamed()
+            && !self.open_failures().contains(failure.run())
     }
 }

@@ -8,7 +8,7 @@ use crate::target::Target;
 use crate::task::alerted::Alerted;
 use crate::task::detail::AttemptKey;
 use crate::task::extract::Extract;
-use crate::task::failure_ranges::FailureRanges;
+use crate::task::failures::FailureStore;
 use crate::task::fire::{FireKey, LiveFire, RunRef, Trigger};
 use crate::task::history::{AttemptRecord, HistoryPages};
 use crate::task::job::TaskJobs;
@@ -101,11 +101,8 @@ pub struct TaskState {
     /// The outcomes of the schedule's due times.
     pub counts: Counts,
     pub extract: Extract,
-    /// The newest open failures, oldest first: at most `FAILED_KEPT`. Older ones are in `failure_ranges`, or else only
-    /// counted here (`failures.rs`). With `period`, they are derived from the ledger.
-    pub failed: Vec<Outcome>,
-    /// The further open failures of a task that keeps all of them. They stay after a delete, so that it can be undone.
-    pub failure_ranges: FailureRanges,
+    /// Read it through [`Self::open_failures`].
+    pub failures: FailureStore,
     /// Number of fires that the schedule has not started.
     pub manual_fires: u32,
     /// Number of reported attempts for a fire that already had its final outcome.
@@ -174,8 +171,7 @@ impl TaskState {
             begun: 0,
             counts: Counts::default(),
             extract: Extract::default(),
-            failed: Vec::new(),
-            failure_ranges: FailureRanges::default(),
+            failures: FailureStore::default(),
             manual_fires: 0,
             repeated: 0,
             live: Vec::new(),

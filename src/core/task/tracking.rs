@@ -36,6 +36,7 @@
 //! Outcomes, report URLs, alert rules and events have frozen formats, so their newer fields use the upper bits of a
 //! varint.
 
+use std::borrow::Cow;
 use std::ops::Deref;
 
 use serde::{Deserialize, Serialize};
@@ -47,8 +48,46 @@ use xcron_types::limits::{EXECUTIONS_KEPT, HOLDERS_MAX, STOPPING_MS_MAX};
 use xcron_types::v1::ResolvedBy;
 
 /// A task's run-tracking state. Takes no storage for a task that has had no edit, job or failure.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tracking(Option<Box<Tracked>>);
+
+/// The stored form of [`Tracking`], which ends with the task's failures that are being retried.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct StoredTracking<'a>(Option<(Cow<'a, Tracked>, Cow<'a, [Outcome]>)>);
+
+impl<'a> StoredTracking<'a> {
+    pub(crate) fn of(tracking: &'a Tracking, retried: &'a [Outcome]) -> Self {
+        if tracking.0.is_none() && retried.is_empty() {
+            return Self(None);
+        }
+        Self(Some((Cow::Borrowed(&**tracking), Cow::Borrowed(retried))))
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_none()
+    }
+
+    pub(crate) fn into_owned(self) -> StoredTracking<'static> {
+        let Some((tracked, retried)) = self.0 else {
+            return StoredTracking(None);
+        };
+        StoredTracking(Some((
+            Cow::Owned(tracked.into_owned()),
+            Cow::Owned(retried.into_owned()),
+        )))
+    }
+
+    /// The tracking state, and the failures that are being retried.
+    pub(crate) fn into_parts(self) -> (Tracking, Vec<Outcome>) {
+        let Some((tracked, retried)) = self.0 else {
+            return Default::default();
+        };
+
+        let mut tracking = Tracking::default();
+        tracking.edit(|empty| *empty = tracked.into_owned());
+        (tracking, retried.into_owned())
+    }
+}
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -72,8 +111,6 @@ pub struct Tracked {
     pub resolutions: Vec<Resolution>,
     /// Notes for the client on how the edit that created the current revision affected the task's runs.
     pub notes: Vec<String>,
-    /// The failed runs whose manual retry (redrive) has no outcome yet.
-    pub redriven: Vec<Outcome>,
     /// The runs that the leader may wake before their backoff ends. Stored in a section of their own.
     #[serde(skip)]
     pub parked: Vec<ParkedRun>,
@@ -88,7 +125,6 @@ static EMPTY: Tracked = Tracked {
     executions: Vec::new(),
     resolutions: Vec::new(),
     notes: Vec::new(),
-    redriven: Vec::new(),
     parked: Vec::new(),
 };
 

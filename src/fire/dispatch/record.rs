@@ -88,7 +88,8 @@ impl Dispatcher {
             took_ms: Some(ended.took_ms),
             ..report_of(fire, task, attempt, answer.reason(), at_ms)
         };
-        let has_failed = matches!(result, AttemptResult::Failed | AttemptResult::Stop) || task.state.has_failures();
+        let has_failed = matches!(result, AttemptResult::Failed | AttemptResult::Stop)
+            || task.state.open_failures().any_besides_retries();
         // A task that a 410 has ended waits for a person, even after its failed run was retried.
         let awaits_resume = || {
             let ending_run = gone::ending_run(&**group.store(), settle.of.key, &task.state);

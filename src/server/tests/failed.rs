@@ -19,7 +19,11 @@ pub(super) fn failures(pages: &[Vec<TaskView>], (from, before_ms): (DueCursor, u
             is_redriven: false,
             retry_rules: xcron_core::features::repeats::BulkRetryRules::of(&view.task.definition),
         };
-        view.state.failed.iter().map(fire).collect::<Vec<_>>()
+        view.state
+            .open_failures()
+            .iter()
+            .map(|failure| fire(&failure.outcome))
+            .collect::<Vec<_>>()
     };
     let place = |fire: &FailedFire| DueCursor {
         at_ms: fire.outcome.at_ms,
@@ -42,7 +46,7 @@ fn failed(id: &str, at_ms: u64) -> TaskView {
     let mut labelled = task(id, once(NOW_MS - 60_000, &format!("http://{id}/")));
     labelled.definition.labels = vec![("team".to_owned(), id.to_owned())];
     let mut failed = view(labelled, NOW_MS + 60_000);
-    failed.state.failed = vec![Outcome {
+    failed.state.failures.open(Outcome {
         fire: FireKey::scheduled(NOW_MS - 60_000),
         revision: 1,
         count: 1,
@@ -53,7 +57,7 @@ fn failed(id: &str, at_ms: u64) -> TaskView {
         at_ms,
         edits: 0,
         has_reported_doubt: false,
-    }];
+    });
     failed
 }
 

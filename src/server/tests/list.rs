@@ -67,11 +67,9 @@ fn tasks() -> FakeTasks {
         .into();
     finished.state.extract.labels = [("team", "a"), ("tier", "1")].map(|(n, v)| label(n, v)).into();
     let mut failed = due("c", 3);
-    failed.state.failed = fires::fires(u64::MAX, 1)
-        .fires
-        .iter()
-        .map(|fire| fire.outcome)
-        .collect();
+    for fire in fires::fires(u64::MAX, 1).fires {
+        failed.state.failures.open(fire.outcome);
+    }
     FakeTasks {
         pages: vec![vec![due("a", 5), paused], vec![failed, finished, due("e", 1)]],
         ..FakeTasks::default()

@@ -346,7 +346,7 @@ impl Filter {
             && view.task.id.namespace() == self.namespace.as_str()
             && self.is_periodic.is_none_or(|wanted| schedule.is_periodic() == wanted)
             && (!self.has_period || state.ledger.is_some())
-            && (!self.has_failed || state.has_failures())
+            && (!self.has_failed || state.open_failures().any_besides_retries())
             && self.target.is_none_or(|target| target == state.target)
             && self.matches_flow(flow.as_deref())
             && (self.owner.is_none() || self.owner.as_deref() == owner.as_deref())

@@ -277,6 +277,21 @@ async fn without_a_tombstone_every_run_since_the_backup_is_in_doubt() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_older_failures_count_among_the_runs_in_doubt() {
+    let setup = Setup::new().await;
+    let completion = json!({"timeout": "10m", "heartbeat": "1m"});
+    let job = json!({"schedule": {"cron": "0 * * * *"}, "callback": {"completion": completion}});
+    create(&setup, "t-job", "/accept/", job).await;
+
+    // Each job loses its heartbeat, and there are more than a task stores in full.
+    let advance = json!({"by": "36h30m", "wait": "10ms"});
+    setup.call(Method::POST, "/v1/clock/advance", advance).await;
+    let backup = Backup::of(&setup);
+    delete_all(&setup);
+    backup.revive("", 0, "runs in doubt: 36");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_forgotten_task_does_not_return_without_its_failure() {
     let setup = Setup::with_failed_day().await;
     let backup = Backup::of(&setup);

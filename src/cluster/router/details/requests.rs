@@ -59,7 +59,11 @@ fn read_open_failure(group: &Group, id: &TaskId, run_id: FireId) -> Result<Optio
     let Some(TaskView { state, .. }) = look_up(group, id)? else {
         return Ok(None);
     };
-    let Some(failure) = state.failure_with_id(id.key(), run_id) else {
+    let Some(failure) = state
+        .open_failures()
+        .get_by_id(id.key(), run_id)
+        .map(|failure| failure.outcome)
+    else {
         return Ok(Some(History::default()));
     };
 

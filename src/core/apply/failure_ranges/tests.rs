@@ -51,7 +51,7 @@ fn irregular_dues_ms() -> Vec<u64> {
 fn a_day_of_lost_minutes_takes_a_few_hundred_bytes() {
     let dues_ms: Vec<u64> = (1..=1_440).map(|minute| minute * 60_000).collect();
     let (group, key) = group_with_lost_runs(&dues_ms);
-    assert_eq!(group.state_of(key).open_failures(), 1_440);
+    assert_eq!(group.state_of(key).open_failures().count(), 1_440);
     assert!(encode_state(&group.state_of(key)).len() < 500);
 }
 
@@ -59,14 +59,14 @@ fn a_day_of_lost_minutes_takes_a_few_hundred_bytes() {
 fn failures_beyond_the_bound_of_the_state_are_listed_as_others_close() {
     let dues_ms = irregular_dues_ms();
     let (mut group, key) = group_with_lost_runs(&dues_ms);
-    assert_eq!(group.state_of(key).open_failures(), 2_400);
+    assert_eq!(group.state_of(key).open_failures().count(), 2_400);
     assert_eq!(group.rows::<FailurePage>().len(), 1);
 
     let mut resolved_ms = BTreeSet::new();
-    while group.state_of(key).has_failures() {
+    while !group.state_of(key).open_failures().is_empty() {
         let state = group.state_of(key);
         let mut resolves = Vec::new();
-        for failure in state.failure_ranges.listed().iter().flat_map(FailureRange::failures) {
+        for failure in state.failures.ranges().listed().iter().flat_map(FailureRange::failures) {
             assert!(resolved_ms.insert(failure.fire.due_ms));
             resolves.push(Op::Tracking(Box::new(TrackingOp::Resolve {
                 key,
@@ -94,7 +94,7 @@ fn a_deleted_task_keeps_its_failures_for_an_undelete_until_it_expires() {
     }));
     let tombstone = group.state_of(key);
     assert_eq!(
-        (tombstone.open_failures(), tombstone.failure_ranges.count()),
+        (tombstone.open_failures().count(), tombstone.failures.ranges().count()),
         (0, 2_400)
     );
 

@@ -18,7 +18,7 @@ fn redrive(fire: FireKey, request: u128) -> Op<'static> {
 fn failed() -> Model {
     let model = led_with_task();
     assert_eq!(model.one(settle(first("a", 1), 1, AttemptResult::Failed)), Reply::Done);
-    assert_eq!(model.state_of("a").failed.len(), 1);
+    assert_eq!(model.state_of("a").failures.recent().len(), 1);
     model
 }
 
@@ -42,12 +42,12 @@ fn a_failed_fire_is_sent_again_once_with_its_id() {
     model.check();
     let state = model.state_of("a");
     assert_eq!(
-        (state.counts.failed, state.failed.len()),
+        (state.counts.failed, state.failures.recent().len()),
         (1, 1),
         "the due time counts once"
     );
-    assert_eq!(state.failed[0].fire.id(key("a"), 1), fire.id(key("a"), 1));
-    assert_eq!(model.one(redrive(state.failed[0].fire, 7)), Reply::Done);
+    assert_eq!(state.failures.recent()[0].fire.id(key("a"), 1), fire.id(key("a"), 1));
+    assert_eq!(model.one(redrive(state.failures.recent()[0].fire, 7)), Reply::Done);
     model.check();
 }
 
@@ -75,7 +75,7 @@ fn an_amended_task_stays_finished_and_keeps_its_failed_fire() {
         (after.revision, after.life, after.target),
         (2, Life::Finished, Target([7; 16]))
     );
-    assert_eq!((after.failed, after.expire_ms), (before.failed, before.expire_ms));
+    assert_eq!((after.failures, after.expire_ms), (before.failures, before.expire_ms));
 }
 
 #[test]
@@ -149,10 +149,13 @@ fn the_newest_failed_fires_are_kept_and_a_delete_drops_them() {
         assert_eq!(model.one(Op::Settle(failed)), Reply::Done);
     }
     let state = model.state_of("a");
-    assert_eq!((state.failed.len(), state.failed[0].at_ms), (FAILED_KEPT, 400));
+    assert_eq!(
+        (state.failures.recent().len(), state.failures.recent()[0].at_ms),
+        (FAILED_KEPT, 400)
+    );
     model.check();
     assert_eq!(model.one(delete("a", 1, 9_000, 9_500)), Reply::Done);
-    assert_eq!(model.state_of("a").failed, []);
+    assert_eq!(model.state_of("a").failures.recent(), []);
     model.check();
     assert!(model.facets.borrow().is_empty());
 }

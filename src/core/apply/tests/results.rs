@@ -80,7 +80,7 @@ fn only_the_wanted_outcomes_are_told_and_a_failed_call_is_no_failed_fire() {
     let told = results(&model.state_of("a"))[0];
     end(&model, told, AttemptResult::Failed);
     let state = model.state_of("a");
-    assert_eq!((state.life, state.failed.len()), (Life::Finished, 1));
+    assert_eq!((state.life, state.failures.recent().len()), (Life::Finished, 1));
     model.check();
 }
 

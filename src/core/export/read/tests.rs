@@ -278,7 +278,7 @@ fn at_most_once_runs_since_the_export_are_in_doubt() {
     let copy = source.import(&source.line(START_MS), false, START_MS + 500 * MINUTE);
     let state = copy.expect("valid").0.state;
 
-    assert_eq!(state.open_failures(), 500);
+    assert_eq!(state.open_failures().count(), 500);
     assert_eq!(state.next_due_ms, Some(START_MS + 501 * MINUTE));
 }
 
@@ -286,7 +286,9 @@ fn at_most_once_runs_since_the_export_are_in_doubt() {
 fn runs_that_no_task_could_have_are_refused() {
     let mut source = created(r#""schedule":{"every":"1h"}"#);
     let now_ms = source.fire(AttemptResult::Failed, u64::MAX).expect("a run");
-    source.0.state.failed[0].revision = 2;
+    let mut recent = source.0.state.failures.recent().to_vec();
+    recent[0].revision = 2;
+    source.0.state.failures.replace_recent(recent);
 
     let refused = source.import(&source.line(now_ms), false, now_ms);
     assert!(matches!(refused, Err(Rejection::Invalid(_))), "{refused:?}");

@@ -198,7 +198,7 @@ impl<V: View> Batch<'_, V> {
 
         // If no other failure needs attention, the task's next success must not announce a second recovery.
         if let Some(state) = self.state_mut(key)
-            && state.open_failures() == 0
+            && state.open_failures().count() == 0
         {
             forget_failure_alerts(state);
         }

@@ -328,7 +328,7 @@ fn is_requested(outcome: &Outcome) -> bool {
 fn is_lost(state: &TaskState, outcome: &Outcome) -> bool {
     match outcome.reason {
         Reason::Misfire | Reason::Grace | Reason::Overlap | Reason::Unknown => true,
-        Reason::Updated => state.failed.contains(outcome),
+        Reason::Updated => state.failures.recent().contains(outcome),
         _ => false,
     }
 }

@@ -27,7 +27,7 @@ pub fn describe(finding: Finding, at_ms: u64, task: &Task, state: &TaskState, ru
         excerpt: String::new(),
         // Only a recovery needs this count, to warn that earlier failures still need attention.
         open_failures: if finding.kind == EventKind::Recovered {
-            state.open_failures().try_into().unwrap_or(u16::MAX)
+            state.open_failures().count().try_into().unwrap_or(u16::MAX)
         } else {
             0
         },

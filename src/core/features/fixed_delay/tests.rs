@@ -240,7 +240,7 @@ fn a_success_closes_any_number_of_failures_unless_their_requests_differ() {
             chain.run(AttemptResult::Failed);
         }
         chain.run(AttemptResult::Delivered);
-        assert_eq!(chain.state().open_failures(), open);
+        assert_eq!(chain.state().open_failures().count(), open);
     }
 }
 
@@ -257,11 +257,11 @@ fn a_success_leaves_a_count_of_failures_open_if_one_of_them_is_in_doubt() {
     for _ in 0..=FAILED_KEPT {
         chain.run(AttemptResult::Failed);
     }
-    let count = chain.state().failed[0];
+    let count = chain.state().failures.recent()[0];
     assert!(count.is_count() && count.count == 3, "{count:?}");
 
     chain.run(AttemptResult::Delivered);
-    assert_eq!(chain.state().failed, [count]);
+    assert_eq!(chain.state().failures.recent(), [count]);
 }
 
 #[test]

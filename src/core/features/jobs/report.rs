@@ -9,12 +9,13 @@ use crate::features::jobs::apply::NOT_APPLIED;
 use crate::features::jobs::ruling::classify_report;
 use crate::features::jobs::standing::unfinished_run;
 use crate::features::jobs::start::mark_job_running;
+use crate::history::ApplyRule;
 use crate::op::Reply;
 use crate::op::job::JobTicket;
 use crate::op::tracking::{ReportKind, RuledReport, WorkerUpdate};
 use crate::reason::Reason;
 use crate::task::tracking::Execution;
-use crate::task::{FireKey, Phase, TaskState};
+use crate::task::{FailureStore, FireKey, Phase, RunRef, TaskState};
 
 /// Number of low bits of a fencing token that count claims; the leader's generation goes above them. Tokens stay below
 /// 2^53 for decades, so every JSON parser reads them exactly.
@@ -56,6 +57,7 @@ impl<V: View> Batch<'_, V> {
             ReportKind::StartedBeforeRestore => {
                 // This cluster was restored from a backup, and the old cluster started the job after that backup.
                 adopt_job_of_old_cluster(state, ticket, report.at_ms, metrics);
+                self.update_failure_of_run(report, FailureStore::remove_from_ranges)?;
                 self.store_report_content(report)?;
                 Ok(Reply::Done)
             }
@@ -99,6 +101,10 @@ impl<V: View> Batch<'_, V> {
 
         if report.has_succeeded == Some(true) {
             let ticket = &report.ticket;
+            if self.follows(ApplyRule::FindFailures)? {
+                self.restore_paged_failure(ticket.key, ticket.run())?;
+            }
+
             let task_expiry_ms = report.expire_ms;
             self.record_late_success(
                 ticket.key,
@@ -155,7 +161,26 @@ impl<V: View> Batch<'_, V> {
         // A rerun could repeat work that is already done.
         fail_run_if_awaiting_rerun(state, report, metrics);
         mark_outcomes_in_doubt(state, report.ticket.fire);
-        Ok(())
+        self.update_failure_of_run(report, FailureStore::put_in_doubt)
+    }
+
+    /// Applies `update` to the open failure of the report's run, even if that is stored in a range or a page.
+    fn update_failure_of_run(
+        &mut self,
+        report: &RuledReport,
+        update: fn(&mut FailureStore, RunRef),
+    ) -> Result<(), V::Error> {
+        if !self.follows(ApplyRule::FindFailures)? {
+            return Ok(());
+        }
+
+        let key = report.ticket.key;
+        let run = report.ticket.run();
+        self.restore_paged_failure(key, run)?;
+        if let Some(state) = self.state_mut(key) {
+            update(&mut state.failures, run);
+        }
+        self.maintain_failure_ranges(key, report.at_ms)
     }
 }
 
@@ -176,11 +201,12 @@ fn fail_run_if_awaiting_rerun(state: &mut TaskState, report: &RuledReport, metri
 
 /// Marks every copy of the outcome of the run `fire` as in doubt, unless the run has succeeded.
 fn mark_outcomes_in_doubt(state: &mut TaskState, fire: FireKey) {
+    state.failures.put_recent_in_doubt(fire);
+
     let history = state.outcomes.iter_mut();
-    let open_failures = state.failed.iter_mut();
     let pending_on_result_calls = state.results.iter_mut().map(|(_, outcome)| outcome);
 
-    for outcome in history.chain(open_failures).chain(pending_on_result_calls) {
+    for outcome in history.chain(pending_on_result_calls) {
         let is_unsuccessful = outcome.is_undone();
         if outcome.fire == fire && is_unsuccessful {
             outcome.has_reported_doubt = true;
@@ -247,7 +273,7 @@ fn hand_run_to_winner(state: &mut TaskState, winner: Execution, at_ms: u64) {
 fn adopt_job_of_old_cluster(state: &mut TaskState, ticket: &JobTicket, at_ms: u64, metrics: &mut Tally) {
     // Unscheduled runs are numbered, and later ones must not reuse this run's number.
     state.manual_fires = state.manual_fires.max(ticket.fire.number);
-    state.failed.retain(|failed| failed.run() != ticket.run());
+    state.failures.take_recent(|failed| failed.run() == ticket.run());
     queue(state, ticket.fire, at_ms);
     mark_job_running(state, ticket, at_ms, metrics);
 }

@@ -59,7 +59,7 @@ pub fn decide_claimed<E>(
     }
 
     let response = claim_response(state, &ticket, sender, report, ruling);
-    let needs_log_entry = store_op.is_some() || changes_workers_or_failures(state, &ticket, report, ruling);
+    let needs_log_entry = store_op.is_some() || changes_workers_or_failures(state, &ticket, sender, report, ruling);
     if !needs_log_entry {
         return Ok(ReportDecision { op: None, response });
     }
@@ -150,11 +150,12 @@ fn fencing_token_of(state: &TaskState, ticket: &JobTicket, sender: ReportSender)
     Some(token)
 }
 
-/// Whether a report changes what the task knows about a worker, or resolves an open failure of the task. Such a report
+/// Whether a report changes what the task knows about a worker, or an open failure of the task. Such a report
 /// needs a log entry even if its content is not stored.
 fn changes_workers_or_failures(
     state: &TaskState,
     ticket: &JobTicket,
+    sender: ReportSender,
     report: &StoredReport,
     ruling: ReportKind,
 ) -> bool {
@@ -164,19 +165,29 @@ fn changes_workers_or_failures(
         // An ordinary report has no effect besides its content, and a refused report is ignored.
         ReportKind::Current | ReportKind::Refused => false,
         // The job has ended, and the task has no record of the worker that sent the report.
-        ReportKind::Late(None) => resolves_open_failure(state, ticket, report),
+        ReportKind::Late(None) => changes_open_failure(state, ticket, sender, report),
         // The job has ended, but the task still has a record of the worker.
         ReportKind::Late(Some(update)) => {
-            resolves_open_failure(state, ticket, report)
+            changes_open_failure(state, ticket, sender, report)
                 || changes_worker_status(state, update)
                 || brings_new_result(state, ticket, report)
         }
     }
 }
 
-/// Whether `report` is a success for a run that the task lists as failed.
-fn resolves_open_failure(state: &TaskState, ticket: &JobTicket, report: &StoredReport) -> bool {
-    report.has_succeeded == Some(true) && state.failed.iter().any(|failed| failed.run() == ticket.run())
+/// Whether `report` closes an open failure of its run, or puts that in doubt.
+fn changes_open_failure(state: &TaskState, ticket: &JobTicket, sender: ReportSender, report: &StoredReport) -> bool {
+    let has_succeeded = report.has_succeeded == Some(true);
+    if !has_succeeded && !sender.is_in_doubt {
+        return false;
+    }
+
+    let failures = state.open_failures();
+    match failures.get(ticket.run()) {
+        Some(failure) => has_succeeded || !failure.outcome.has_reported_doubt,
+        // Applying the report searches the unlisted failures.
+        None => failures.count_unlisted() > 0,
+    }
 }
 
 /// Whether `update` gives its worker another status than the one that is stored.

@@ -7,6 +7,7 @@ mod edits;
 mod events;
 mod failures;
 mod laws;
+mod many_failures;
 
 use std::convert::Infallible;
 
@@ -20,6 +21,7 @@ use crate::secondary_index::{Facet, facets_of};
 use crate::stored::encode_task;
 use crate::target::Target;
 use crate::task::testing::{cron, once, task};
+use crate::task::tracking::StoredTracking;
 use crate::task::{AttemptDetail, Completion, Definition, JobTerms, Overlap, RareCallbackOptions, Task, Verdict};
 use xcron_types::id::TaskKey;
 use xcron_types::limits::{JOBS_ENDED_KEPT, RUNNING_MESSAGE_BYTES_MAX};
@@ -76,6 +78,7 @@ impl Leader {
         });
         definition.callback.handling = RareCallbackOptions {
             completion,
+            is_template: definition.callback.is_template(),
             ..RareCallbackOptions::default()
         }
         .boxed();
@@ -111,6 +114,11 @@ impl Leader {
 
     fn state(&self) -> TaskState {
         self.group.state_of(self.key)
+    }
+
+    fn stored_tracking(&self) -> StoredTracking<'static> {
+        let state = self.state();
+        StoredTracking::of(&state.tracking, state.failures.retried()).into_owned()
     }
 
     fn view(&self) -> TaskView {

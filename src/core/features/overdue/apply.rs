@@ -94,12 +94,11 @@ impl<V: View> Batch<'_, V> {
         };
 
         let expires = state.life == Life::Finished && state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms);
-        if !expires || !state.has_failures() {
+        if !expires || !state.failures.has_recent_or_ranges() {
             return Ok(());
         }
 
-        // `state.failed.len()` could be too low, because one record there can stand for several failures.
-        let open_failures = state.open_failures();
+        let open_failures = state.open_failures().count();
 
         // `extract` is the state's copy of facts about the task. It lacks the id only in tests.
         let Some(id) = state.extract.id.clone() else {

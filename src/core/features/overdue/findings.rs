@@ -43,53 +43,22 @@ impl Assessment<'_> {
 
     /// The finding for the task's failed periods and failed runs, if it has any.
     fn open_failures(&self) -> Option<HealthFinding> {
-        let mut failed_runs = Vec::from_iter(self.oldest_failure_in_ranges());
-        let others_in_ranges = self.state.failure_ranges.count().saturating_sub(1);
-        let recent = self.failures_without_period();
-        failed_runs.extend(recent.map(|failure| self.as_unfinished_work(failure)));
+        let mut failed_runs = Vec::new();
+        let mut extra_count = 0;
+        for failure in self.state.open_failures().condensed_without_periods() {
+            let outcome = failure.outcome;
+            let cause = if failure.is_being_retried {
+                Cause::RetriedByClient(outcome)
+            } else {
+                Cause::Failed(outcome)
+            };
+            failed_runs.push(UnfinishedWork::new(outcome.fire, outcome.fire.due_ms, cause));
+            extra_count += failure.runs.saturating_sub(1);
+        }
 
         let mut failures = self.failed_periods();
         failures.extend(&failed_runs);
-        let extra_count = self.merged_failure_count() + others_in_ranges;
         self.finding_with_extra_count(FindingKind::OpenFailures, &failures, extra_count)
-    }
-
-    fn oldest_failure_in_ranges(&self) -> Option<UnfinishedWork> {
-        let range = self.state.failure_ranges.listed().first()?;
-        let failure = range.failures().next().filter(|_| self.state.life != Life::Deleted)?;
-        let cause = if range.is_retry_requested {
-            Cause::RetriedByClient(failure)
-        } else {
-            Cause::Failed(failure)
-        };
-        Some(UnfinishedWork::new(failure.fire, failure.fire.due_ms, cause))
-    }
-
-    /// The task's open failures, except those of periods, which [`Self::failed_periods`] returns.
-    fn failures_without_period(&self) -> impl Iterator<Item = &Outcome> {
-        let failures = self.state.listed_failures();
-        failures.filter(|failure| failure.fire.trigger.period().is_none())
-    }
-
-    /// Describes an open failure as unfinished work, whose cause says whether a client is retrying it.
-    fn as_unfinished_work(&self, failure: &Outcome) -> UnfinishedWork {
-        // A failure leaves `state.failed` while a client retries it.
-        let is_being_retried = !self.state.failed.contains(failure);
-        let cause = if is_being_retried {
-            Cause::RetriedByClient(*failure)
-        } else {
-            Cause::Failed(*failure)
-        };
-        UnfinishedWork::new(failure.fire, failure.fire.due_ms, cause)
-    }
-
-    /// The number of failed runs that no longer have a record of their own.
-    ///
-    /// To save space, a task merges old failures into one record with a count. A record with a count of 5 describes one
-    /// run, and so adds 4 here.
-    fn merged_failure_count(&self) -> u64 {
-        let failures = self.failures_without_period();
-        failures.map(|failure| failure.count.saturating_sub(1)).sum()
     }
 
     /// The periods that count as open failures. Other runs are no longer unfinished once they have failed.

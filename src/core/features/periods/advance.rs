@@ -49,7 +49,8 @@ pub(super) fn advance_periods(
     ledger.silent_job = blocking_silent_job(&ledger, state, at_ms);
     if state.life != Life::Deleted {
         start_next_period(&mut ledger, state, at_ms);
-        state.failed = state.failures_with_own_body().chain(ledger.failures()).collect();
+        let recent = state.failures.recent_with_own_body().chain(ledger.failures()).collect();
+        state.failures.replace_recent(recent);
     }
 
     // Raise the version, so that operations which the leader based on the old ledger are rejected.
@@ -167,7 +168,7 @@ fn record_running_jobs(ledger: &mut PeriodLedger, state: &TaskState) {
 /// Copies to the ledger the failures whose workers have since reported that the work may be done. A period that has a
 /// newer run by now is left alone.
 fn record_failures_that_may_be_done(ledger: &mut PeriodLedger, state: &TaskState) {
-    for failure in &state.failed {
+    for failure in state.failures.recent() {
         if failure.has_reported_doubt
             && let Some(entry) = entry_mut(ledger, failure.fire)
             && entry.fire() == failure.fire

@@ -251,7 +251,7 @@ impl PeriodLedger {
         self.missed().chain(self.entries.keys().copied()).collect()
     }
 
-    /// Computes [`crate::task::TaskState::failed`] from the ledger, oldest first.
+    /// Computes the task's recent failures from the ledger, oldest first.
     ///
     /// For an upgraded ledger this list is never stored. It has every
     /// failed period but only the oldest missed one, because there may be thousands of missed periods and they share

@@ -59,7 +59,7 @@ impl TaskState {
         }
 
         // The other entries were only a copy of the failures in the ledger.
-        self.failed = self.failures_with_own_body().collect();
+        self.failures.take_recent(|failure| !failure.fire.has_own_body());
         self.retired_ledger = Some(ledger);
     }
 

@@ -18,7 +18,9 @@ impl TaskState {
 
     /// Whether the attempt's detail holds the cause of an open failure.
     pub fn explains_open_failure(&self, attempt: AttemptKey) -> bool {
-        self.listed_failures().any(|failed| failed.fire == attempt.fire)
+        self.failures
+            .recent_and_retried()
+            .any(|failed| failed.fire == attempt.fire)
             && self.last_detail_of(attempt.fire) == Some(attempt)
     }
 

@@ -272,7 +272,7 @@ impl<V: View> Decider<'_, V> {
         }
 
         let has_unfinished_run = !old.live.is_empty();
-        if has_unfinished_run || old.has_failures() {
+        if has_unfinished_run || !old.open_failures().is_empty() {
             let message = "`period` cannot be added while the task has a run in progress or an open failure";
             return Err(Rejection::PeriodConflict(message.to_owned()));
         }

@@ -290,7 +290,7 @@ impl ContinuationPlanner<'_> {
     fn restore_what_delete_removed(&mut self, definition: &Definition) {
         let removed_by_delete = cleared_state(&self.state);
         self.state.pause = removed_by_delete.pause;
-        self.state.tracking = removed_by_delete.tracking;
+        (self.state.tracking, _) = removed_by_delete.tracking.into_parts();
         self.restore_cancelled_runs(removed_by_delete.runs, definition);
     }
 

@@ -96,11 +96,7 @@ impl<V: View> Decider<'_, V> {
     /// corrected before they are sent again, and so must one with `period`, whose periods can still be run by name.
     /// A client that writes back what it has read expects no callback.
     pub(super) fn update(&self, old: Task, definition: &Definition, state: &TaskState, is_named: bool) -> Decided<V> {
-        let is_redriven = state
-            .live
-            .iter()
-            .any(|live| matches!(live.fire.trigger, Trigger::Redrive(_)));
-        let has_open_work = is_redriven || state.has_failures() || state.ledger.is_some();
+        let has_open_work = !state.open_failures().is_empty() || state.ledger.is_some();
         let was_skipped = state.outcomes.last().is_some_and(|last| last.reason == Reason::Asked);
         let may_amend = state.next_due_ms.is_none() && (has_open_work || was_skipped || self.keeps_run());
 

@@ -167,7 +167,10 @@ impl<V: View> Decider<'_, V> {
         let (Intent::Redrive(id) | Intent::Resolve(id, _)) = self.request.intent.bare() else {
             return false;
         };
-        let failed = state.failures_with_own_body().map(|failure| failure.run());
+        let failed = state
+            .open_failures()
+            .with_own_body()
+            .map(|failure| failure.outcome.run());
         let mut runs = failed.chain(state.retrying().map(|live| state.run(live.fire)));
         runs.any(|run| run.has_own_body() && run.id(self.key) == *id)
     }
@@ -304,8 +307,8 @@ impl<V: View> Decider<'_, V> {
                 .iter()
                 .find(|known| known.run.id(self.key) == id)
         };
-        let mut failures = state.failed.iter().copied().chain(state.failure_ranges.unretried());
-        let failed = failures.find(|failed| failed.run().id(self.key) == id);
+        let found = state.open_failures().get_by_id(self.key, id);
+        let failed = found.filter(|found| !found.is_being_retried).map(|found| found.outcome);
         failed.ok_or_else(|| match resolved().map(|known| known.by) {
             Some(ResolvedBy::LaterRun) if state.extract.is_template => Rejection::Covered,
             Some(ResolvedBy::Redrive) | None => Rejection::NotFailed,
@@ -367,9 +370,9 @@ impl<V: View> Decider<'_, V> {
                 return Err(Rejection::Covered.into());
             }
             let undone = state
-                .failed
+                .open_failures()
                 .iter()
-                .map(|other| other.fire)
+                .map(|other| other.outcome.fire)
                 .chain(state.live.iter().map(|live| live.fire));
             let windows = undone.filter(|fire| fire.run(0).continues_last_success() && fire.trigger != Trigger::Result);
             if let Some(due_ms) = windows.map(|fire| fire.due_ms).max()

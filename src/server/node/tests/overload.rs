@@ -7,7 +7,7 @@ use http_body_util::{BodyExt, Full};
 use tower_service::Service;
 
 use super::*;
-use xcron_core::history::is_upgraded;
+use xcron_core::history::has_current_rules;
 use xcron_storage::wal::{Ended, RunWriter, Writer, WriterStep};
 use xcron_types::limits::PROPOSALS_PER_GROUP_MAX;
 
@@ -89,7 +89,7 @@ async fn above_its_limit_a_group_refuses_with_1009_and_retry_after() {
     // The entry that begins the current rules would take one of the proposer's places.
     for group in node.groups.with_tasks().collect::<Vec<_>>() {
         wait_until("the rules have begun", || {
-            is_upgraded(group.store().as_ref()) == Ok(true)
+            has_current_rules(group.store().as_ref()) == Ok(true)
         })
         .await;
     }

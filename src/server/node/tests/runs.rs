@@ -4,7 +4,7 @@ use super::*;
 use xcron_cluster::router::runs::{RunCalls, RunKind, RunSelection, RunStage, halve_runs};
 use xcron_core::features::runs::HOUR_MS;
 use xcron_core::features::runs::testing::{create as create_op, recurring, settle};
-use xcron_core::history::is_upgraded;
+use xcron_core::history::has_current_rules;
 use xcron_core::op::{AttemptResult, Op, Reply};
 use xcron_types::limits::RUNS_KEPT_MS;
 
@@ -82,7 +82,7 @@ async fn a_leader_turns_on_the_current_rules_without_a_write() {
     let fixture = Fixture::new();
     let (node, _) = fixture.start().await;
     for group in node.groups.with_tasks().collect::<Vec<_>>() {
-        eventually(async || is_upgraded(group.store().as_ref()) == Ok(true)).await;
+        eventually(async || has_current_rules(group.store().as_ref()) == Ok(true)).await;
     }
 }
 

@@ -168,7 +168,8 @@ impl Updater {
     pub(super) fn intent_for(&self, view: &TaskView, now_ms: u64) -> Result<Option<Intent>, Invalid> {
         let TaskView { task, state } = view;
         let old = &task.definition;
-        let has_nothing_to_send = state.life != Life::Pending && !state.has_failures() && state.ledger.is_none();
+        let has_nothing_to_send =
+            state.life != Life::Pending && state.open_failures().is_empty() && state.ledger.is_none();
         if has_nothing_to_send || !self.edit.concerns(old) {
             return Ok(None);
         }
@@ -225,7 +226,7 @@ impl Updater {
         if task.id.id().starts_with("timers-reconcile-") {
             let text = "Give the application's timers the new URL too, or `reconcile` moves overdue ones back. Then delete this task, which the SDK replaces.";
             self.remark(view, text);
-        } else if keeps_backoff || state.open_failures() > 0 {
+        } else if keeps_backoff || state.open_failures().count() > 0 {
             self.remark(view, &self.retry_advice);
         }
     }

@@ -80,8 +80,8 @@ async fn find_fire_key(
     {
         return Ok(live.fire);
     }
-    if let Some(failure) = state.failure_with_id(task_key, fire_id) {
-        return Ok(failure.fire);
+    if let Some(failure) = state.open_failures().get_by_id(task_key, fire_id) {
+        return Ok(failure.outcome.fire);
     }
 
     // The history does not record the value of the placeholder `last_success`, so a callback that uses it cannot be

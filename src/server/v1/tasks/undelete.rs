@@ -147,8 +147,9 @@ fn add_revived_state(response: &mut Undeleted, state: &TaskState) {
     response.next_due_at = state.next_due_ms.map(Timestamp::from_millis);
     response.paused = state.pause.is_some();
 
-    let doubtful_runs = state.failed.iter().filter(|failed| failed.is_in_doubt());
-    response.in_doubt = doubtful_runs.map(|failed| failed.count).sum();
+    let failures = state.open_failures().iter();
+    let doubtful = failures.filter(|failure| failure.outcome.is_in_doubt());
+    response.in_doubt = doubtful.map(|failure| failure.runs).sum();
 }
 
 /// What the cluster has stored under a task id.

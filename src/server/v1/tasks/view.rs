@@ -109,7 +109,7 @@ pub(crate) fn detailed_task_info(
     info.next_due_at = stored.earliest_next_due_ms(now_ms).map(Timestamp::from_millis);
 
     // An open failure is a failed run that still needs attention.
-    info.unfinished.open_failures = state.open_failures();
+    info.unfinished.open_failures = state.open_failures().count();
     // `may_owe` is a cheap test that rules out overdue work for most tasks.
     if may_owe(state, now_ms) {
         let context = overdue_context_or_default(api, now_ms);

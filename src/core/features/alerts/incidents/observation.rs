@@ -356,7 +356,10 @@ impl Observations {
         observation.last_failure_ms = latest_ms(Verdict::Failed).unwrap_or(0);
         observation.target = Some(event::target(&definition.callback.url));
         if let Some(needed) = observation.failures_needed {
-            let has_failed_own_body = state.failures_with_own_body().next().is_some();
+            let has_failed_own_body = state
+                .open_failures()
+                .with_own_body()
+                .any(|failure| !failure.is_being_retried);
             observation.opens_incident |= has_failed_own_body || state.consecutive_failures() >= needed;
             if needed > 1 && state.consecutive_failures() == needed {
                 observation.began_ms = observation.began_ms.max(observation.last_failure_ms);
@@ -536,7 +539,7 @@ fn is_unrecovered(state: &TaskState, definition: &Definition, rule: RuleId, now_
 
     // For example, a late run or a slow job.
     let ongoing_conditions = state.alerted.by(rule).unwrap_or_default();
-    may_be_flapping || !ongoing_conditions.is_empty() || state.open_failures() > 0
+    may_be_flapping || !ongoing_conditions.is_empty() || state.open_failures().count() > 0
 }
 
 /// Whether one of the task's last two attempted runs has failed recently. Calls to `on_result` do not count as runs.

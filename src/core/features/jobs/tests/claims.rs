@@ -35,7 +35,12 @@ impl Leader {
         )
     }
 
-    fn tell(&mut self, sender: ReportSender, sent: JobTicket, has_succeeded: Option<bool>) -> ReportResponse {
+    pub(super) fn tell(
+        &mut self,
+        sender: ReportSender,
+        sent: JobTicket,
+        has_succeeded: Option<bool>,
+    ) -> ReportResponse {
         let (op, response) = self.ruled(sender, sent, has_succeeded);
         assert!(op.is_none_or(|op| self.apply(op) == Reply::Done));
         response.unwrap_or_else(|| self.tell(sender, sent, has_succeeded))
@@ -163,9 +168,12 @@ fn a_cancelled_job_holds_its_flow_while_it_reports_but_not_for_ever() {
 fn a_late_success_resolves_the_failure_and_keeps_its_verdict() {
     let mut leader = one_shot(false).tracking();
     let sent = leader.lose_winner();
-    assert_eq!(leader.state().open_failures(), 1);
+    assert_eq!(leader.state().open_failures().count(), 1);
     assert!(leader.tell(by(1), sent, SUCCEEDED).late);
-    assert_eq!((leader.state().open_failures(), leader.state().counts.failed), (0, 1));
+    assert_eq!(
+        (leader.state().open_failures().count(), leader.state().counts.failed),
+        (0, 1)
+    );
 }
 
 #[test]
@@ -191,7 +199,10 @@ fn a_job_in_doubt_is_not_rerun_even_if_its_report_is_late() {
             FAILED,
         );
         let state = leader.state();
-        assert!(state.live.is_empty() && state.failed[0].has_reported_doubt, "{state:?}");
+        assert!(
+            state.live.is_empty() && state.failures.recent()[0].has_reported_doubt,
+            "{state:?}"
+        );
     }
 }
 
@@ -223,7 +234,7 @@ fn a_restored_task_adopts_a_job_that_began_after_the_backup() {
         leader.tell(restored(1), sent, FAILED);
         let state = leader.state();
         assert_eq!(
-            (state.failed[0].run().id(leader.key), state.counts.skipped),
+            (state.failures.recent()[0].run().id(leader.key), state.counts.skipped),
             (sent.fire_id(), skipped)
         );
     }
@@ -240,7 +251,7 @@ fn the_bytes_of_a_claim_are_frozen() {
     );
     leader.apply(op);
     assert_eq!(
-        hex(&leader.state().tracking),
+        hex(&leader.stored_tracking()),
         "01000000000001c0cf240100c0cf240000000107808040e0a712c0ac80020000000000"
     );
 }

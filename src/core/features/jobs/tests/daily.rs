@@ -25,7 +25,7 @@ fn a_run_that_waits_for_a_retry_continues_when_its_hour_changes() {
 
     let state = leader.state();
     let unfinished: Vec<_> = state.live.iter().map(|live| live.fire).collect();
-    assert_eq!((unfinished, state.open_failures()), (vec![sent.fire], 0));
+    assert_eq!((unfinished, state.open_failures().count()), (vec![sent.fire], 0));
     assert_eq!(state.next_due_ms, Some(DAY + 2 * HOUR + DUE));
 }
 
@@ -36,7 +36,7 @@ fn a_run_in_flight_is_not_repeated_at_its_new_hour() {
     leader.edit("10 2 * * *");
 
     let state = leader.state();
-    assert_eq!((state.live.len(), state.open_failures()), (1, 0));
+    assert_eq!((state.live.len(), state.open_failures().count()), (1, 0));
     assert_eq!(state.next_due_ms, Some(DAY + 2 * HOUR + DUE));
 }
 

@@ -80,7 +80,7 @@ fn open_runs_decides_for_all() {
             .ask(Intent::WithOpenRuns(Box::new(schedule(cron)), choice))
             .expect("valid");
         assert_eq!(
-            (leader.state().failed.len(), leader.state().live.len()),
+            (leader.state().failures.recent().len(), leader.state().live.len()),
             (open, 1 - open)
         );
     }
@@ -135,7 +135,7 @@ fn cancelling_a_run_that_was_brought_forward_does_not_bring_back_its_due_time() 
         ))
         .expect("valid");
     assert_eq!(
-        (leader.state().open_failures(), leader.state().next_due_ms),
+        (leader.state().open_failures().count(), leader.state().next_due_ms),
         (1, Some(2 * DUE))
     );
 }
@@ -184,7 +184,7 @@ fn the_bytes_of_a_change_of_schedule_are_frozen() {
         panic!("the schedule changes")
     };
     assert_eq!(
-        hex(&(change, leader.state().tracking)),
+        hex(&(change, leader.stored_tracking())),
         "000101c0ac8002000100010101010201c0ac800200000000000000"
     );
     leader.now_ms += 1_000;

@@ -34,7 +34,10 @@ fn a_failed_job_can_be_redriven_for_as_long_as_other_failures() {
         let sent = leader.start();
         leader.report(sent, status);
         let state = leader.state();
-        assert_eq!((state.failed.len(), state.expire_ms), (failed, Some(DUE + kept_ms)));
+        assert_eq!(
+            (state.failures.recent().len(), state.expire_ms),
+            (failed, Some(DUE + kept_ms))
+        );
     }
 }
 

@@ -58,7 +58,7 @@ fn a_failure_stays_open_if_its_redrive_is_cancelled() {
     let id = leader.fail();
     leader.ask(Intent::Redrive(id)).expect("it is open");
     leader.apply_job(leader.cancelling(Some(id)).expect("it is queued"));
-    assert_eq!(leader.state().failed[0].run().id(leader.key), id);
+    assert_eq!(leader.state().failures.recent()[0].run().id(leader.key), id);
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn only_the_widest_window_is_redriven_and_it_closes_the_others() {
     );
     leader.ask(Intent::Redrive(wide)).expect("it is open");
     leader.settle(leader.send(), 200);
-    assert_eq!(leader.state().open_failures(), 0);
+    assert_eq!(leader.state().open_failures().count(), 0);
 }
 
 #[test]
@@ -81,16 +81,19 @@ fn failures_that_are_no_longer_kept_leave_a_count_until_it_is_resolved() {
     let mut leader = recurring(Overlap::QueueOne).tracking();
     let ids: Vec<_> = (0..40).map(|_| leader.fail()).collect();
     assert_eq!(
-        (leader.state().open_failures(), leader.state().failed.len()),
+        (
+            leader.state().open_failures().count(),
+            leader.state().failures.recent().len()
+        ),
         (40, FAILED_KEPT + 1)
     );
     assert_eq!(leader.ask(Intent::Redrive(ids[0])), Err(Rejection::OnlyCounted));
     leader
         .ask(Intent::Resolve(ids[0], "by hand".into()))
         .expect("it is open");
-    assert_eq!(leader.state().open_failures(), FAILED_KEPT as u64);
+    assert_eq!(leader.state().open_failures().count(), FAILED_KEPT as u64);
     assert_eq!(
-        hex(&leader.state().tracking),
+        hex(&leader.stored_tracking()),
         "0100000000000001c0cf2401000481ecb80b0762792068616e640000"
     );
 }

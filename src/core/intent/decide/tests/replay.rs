@@ -50,7 +50,7 @@ fn a_failed_fire_is_found_by_its_id() {
     };
     // The URL was corrected since then.
     let stored = but(has(hourly(), 1_001 * HOUR), |state| {
-        state.failed = vec![outcome];
+        state.failures.open(outcome);
         state.revision = 2;
     });
     let stored = Stored(stored.0.map(|mut view| {

@@ -6,7 +6,7 @@ use super::*;
 use crate::store::departure;
 use crate::store::testing::Failing;
 use xcron_core::apply::FacetChange;
-use xcron_core::history::{begin_current_rules, is_upgraded};
+use xcron_core::history::begin_current_rules;
 use xcron_core::secondary_index::Facet;
 use xcron_types::limits::TARGET_ROWS_MAX;
 
@@ -18,7 +18,7 @@ fn threads() -> Arc<dyn Blocking> {
 
 /// Whether the store's group applies operations by the current rules. Asking fills the store's cache.
 fn has_current_rules(store: &GroupStore) -> bool {
-    is_upgraded(store).expect("readable")
+    xcron_core::history::has_current_rules(store).expect("readable")
 }
 
 /// Commits one batch that adds the tasks with these numbers to [`TARGET`], or removes them from it.
