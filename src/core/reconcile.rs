@@ -178,39 +178,73 @@ impl<'a> View<'a> {
 
     /// The voters after the next change, if there is one that is safe.
     fn next_voters(&self) -> Option<BTreeSet<NodeId>> {
-        let (joining, leaving) = (self.joining.as_slice(), self.leaving.as_slice());
-        let (now, wanted) = (self.voters.len(), self.wanted.len());
-        if now.is_multiple_of(2) {
+        if self.voters.len().is_multiple_of(2) {
             let (joins, leaves) = self.back_to_an_odd_number()?;
             return self.changed(joins, leaves);
         }
-        let are_all_wanted_in = self.wanted.is_subset(&self.voters);
-        // There are too many voters, and no other node must join: two leave together, so that the number stays odd. Dead ones may
-        // leave before their replacement has joined, because the majority is smaller without them.
-        let are_too_many =
-            now > wanted && leaving.len() >= 2 && (are_all_wanted_in || !self.alive.contains(&leaving[1]));
-        let too_many = pairs(leaving).find(|two| are_too_many && self.keeps_zones(&[], two));
-        let too_many = too_many.and_then(|two| self.changed(&[], &two));
-        let replaced = || {
-            leaving.first()?;
-            // The plan may still count on the dead voter. Then it stays a learner, and gets a vote again if it returns.
-            let dead = leaving
-                .iter()
-                .chain(&self.others)
-                .filter(|node| !self.alive.contains(node));
-            let mut swaps = dead
-                .chain(leaving)
-                .flat_map(|leaves| joining.iter().map(|joins| ([*joins], [*leaves])));
-            let (joins, leaves) = swaps.find(|(joins, leaves)| self.keeps_zones(joins, leaves))?;
-            self.changed(&joins, &leaves)
-        };
-        let too_few = || {
-            let two = pairs(joining).find(|two| now < wanted && self.keeps_zones(two, &[]))?;
-            self.changed(&two, &[])
-        };
-        let is_single = now == 1 && wanted == 1 && !joining.is_empty() && self.may_hand_over();
-        let two = || is_single.then(|| self.changed(&joining[..1], &[])).flatten();
-        too_many.or_else(replaced).or_else(too_few).or_else(two)
+
+        if let Some(voters) = self.with_two_voters_less() {
+            return Some(voters);
+        }
+        if let Some(voters) = self.with_one_voter_replaced() {
+            return Some(voters);
+        }
+        if let Some(voters) = self.with_two_voters_more() {
+            return Some(voters);
+        }
+
+        // A single voter is replaced by way of two, so that it can transfer its leadership.
+        let is_single = self.voters.len() == 1 && self.wanted.len() == 1;
+        if is_single && !self.joining.is_empty() && self.may_hand_over() {
+            return self.changed(&self.joining[..1], &[]);
+        }
+        None
+    }
+
+    /// If there are too many voters, two leave together, so that the number stays odd.
+    fn with_two_voters_less(&self) -> Option<BTreeSet<NodeId>> {
+        if self.voters.len() <= self.wanted.len() || self.leaving.len() < 2 {
+            return None;
+        }
+
+        // Dead voters may leave before their replacements have joined, because the majority is smaller without them.
+        let are_two_dead = !self.alive.contains(&self.leaving[1]);
+        if !are_two_dead && !self.wanted.is_subset(&self.voters) {
+            return None;
+        }
+
+        let two = pairs(&self.leaving).find(|two| self.keeps_zones(&[], two))?;
+        self.changed(&[], &two)
+    }
+
+    /// If a voter must leave, a joining node takes its vote, or first that of a dead voter.
+    fn with_one_voter_replaced(&self) -> Option<BTreeSet<NodeId>> {
+        if self.leaving.is_empty() {
+            return None;
+        }
+
+        // The plan may still count on a dead voter. Then it stays a learner, and gets a vote again if it returns.
+        let voters = self.leaving.iter().chain(&self.others);
+        let dead = voters.filter(|node| !self.alive.contains(node));
+
+        for &leaves in dead.chain(&self.leaving) {
+            for &joins in &self.joining {
+                if self.keeps_zones(&[joins], &[leaves]) {
+                    return self.changed(&[joins], &[leaves]);
+                }
+            }
+        }
+        None
+    }
+
+    /// If there are too few voters, two join together, so that the number stays odd.
+    fn with_two_voters_more(&self) -> Option<BTreeSet<NodeId>> {
+        if self.voters.len() >= self.wanted.len() {
+            return None;
+        }
+
+        let two = pairs(&self.joining).find(|two| self.keeps_zones(two, &[]))?;
+        self.changed(&two, &[])
     }
 
     /// Whether a change gives no zone a majority that it has neither now nor in the plan. Once all planned voters have caught up,

@@ -218,42 +218,52 @@ impl GroupFiring {
         }
     }
 
-    /// Scans the next part of the due index if the window reaches less than half as far as it should, and reads entries that were
-    /// left in the index for some targets or namespaces. `false` if there was nothing to read.
+    /// Fills the window from the due index. Returns whether there was anything to read.
     fn read(&self, now_ms: u64) -> Result<bool, StoreError> {
-        let (shared, store) = (self.windows.of(self.group.id()), self.group.store());
+        let shared = self.windows.of(self.group.id());
+        let store = self.group.store();
+
         if let Some(lanes) = shared.with(Window::lanes_to_shed).flatten() {
             let by_namespace = self.dispatcher.lane_owners().sort_by_namespace(store, lanes)?;
             shared.with(|window| window.shed_lanes(&by_namespace));
         }
 
-        let begun = shared.with(|window| {
-            let is_short = window.end_ms() < now_ms + self.window_ms / 2;
-            is_short.then(|| window.begin_refill(now_ms + self.window_ms)).flatten()
+        // Extend the window if it reaches less than half as far as it should.
+        let mut has_read = false;
+        let refill = shared.with(|window| {
+            if window.end_ms() >= now_ms + self.window_ms / 2 {
+                return None;
+            }
+            window.begin_refill(now_ms + self.window_ms)
         });
-        let refill = begun.flatten();
-        if let Some(mut refill) = refill {
+        if let Some(mut refill) = refill.flatten() {
             let began = self.clock.monotonic();
             let found = scan(store, &mut refill)?;
-            self.metrics
-                .refill
-                .observe(self.clock.monotonic().saturating_sub(began));
+            let took = self.clock.monotonic().saturating_sub(began);
+            self.metrics.refill.observe(took);
+
             shared.with(|window| window.end_refill(refill, found.into_iter()));
+            has_read = true;
         }
-        let lanes = shared.with(Window::begin_lanes).flatten();
-        if let Some(mut lanes) = lanes {
+
+        // Read the entries that were left in the index for some targets.
+        if let Some(mut lanes) = shared.with(Window::begin_lanes).flatten() {
             let found = scan(store, &mut lanes)?;
             shared.with(|window| window.end_lanes(lanes, &found));
+            has_read = true;
         }
-        let mut dropped = shared.with(|window| window.begin_dropped(now_ms)).flatten();
-        if let Some((namespace, part)) = &mut dropped {
-            let mut found = scan(store, part)?;
+
+        // Read the entries that were left in the index for a namespace.
+        if let Some((namespace, mut part)) = shared.with(|window| window.begin_dropped(now_ms)).flatten() {
+            let mut found = scan(store, &mut part)?;
+            part.stopped_at = next_page_start(&part, &found);
+
             // Another namespace's dropped runs would only be dropped again.
-            part.stopped_at = next_page_start(part, &found);
-            self.dispatcher.lane_owners().remove_foreign(namespace, &mut found);
-            shared.with(|window| window.end_dropped(namespace, *part, &found));
+            self.dispatcher.lane_owners().remove_foreign(&namespace, &mut found);
+            shared.with(|window| window.end_dropped(&namespace, part, &found));
+            has_read = true;
         }
-        Ok(refill.is_some() || lanes.is_some() || dropped.is_some())
+        Ok(has_read)
     }
 
     /// Queues the fires that are due. `true` if there was one.

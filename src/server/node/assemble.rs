@@ -42,6 +42,17 @@ use xcron_runtime::trusted_clock::TrustedClock;
 use xcron_storage::identity::{Identity, Stage};
 use xcron_storage::wal::{self, Wal, WalError};
 
+/// What most of a node's parts are built from.
+struct CommonParts<'a, P> {
+    config: &'a Config,
+    world: &'a World<P>,
+    groups: &'a Groups,
+    windows: &'a Windows,
+    space: &'a Space,
+    trusted_clock: &'a TrustedClock,
+    failure: &'a Failure,
+}
+
 impl Node {
     /// [`Self::assemble`] with a secret for this run alone.
     #[cfg(test)]
@@ -51,51 +62,78 @@ impl Node {
     }
 
     /// Recovers the data on disk, and starts the groups, their firing, and this node's part in the cluster.
+    #[expect(
+        clippy::too_many_lines,
+        reason = "one list of the parts, in the order in which they start"
+    )]
     pub(super) async fn assemble<P: net::ListenPeers>(
         config: Config,
         mut world: World<P>,
         secret: ClusterSecret,
     ) -> Result<Self, NodeError> {
         found::warn_of_groups(&config, world.identity.groups);
-        let (failure, observed) = (Failure::default(), observe(&mut world));
+        let failure = Failure::default();
+        let observed = observe(&mut world);
         let windows = Windows::new(world.identity.groups, world.metrics.fire.clone());
         let trusted_clock = trusted_clock(&config, &world);
         let (local, peers) = peers(&world).unzip();
-        let call: Arc<dyn Call> = peers.clone().map_or(Arc::new(NoPeers), |peers| Arc::new(peers));
+        let call: Arc<dyn Call> = match &peers {
+            Some(peers) => Arc::new(peers.clone()),
+            None => Arc::new(NoPeers),
+        };
+
+        // Recover the log and the groups.
         let parts = raft_parts(&world, &windows, &call, &failure)?;
         let (groups, hosted) = Groups::start(parts, world.identity.stage == Stage::Founding).await?;
         mark_settled(&world)?;
+
         let mut watches = std::mem::take(&mut world.loops);
         let space = watch_disk(&world, &failure, &mut watches);
+        let common = CommonParts {
+            config: &config,
+            world: &world,
+            groups: &groups,
+            windows: &windows,
+            space: &space,
+            trusted_clock: &trusted_clock,
+            failure: &failure,
+        };
+
+        // Send the callbacks of the groups that this node leads.
         let origins = MemberOrigins::new(&config, &world);
-        let shared = (&space, report_urls(&config, &world, secret, origins.clone()));
-        let dispatcher = dispatcher(&config, &world, &groups, &windows, shared, &trusted_clock, &failure);
+        let dispatcher = dispatcher(&common, report_urls(&config, &world, secret, origins.clone()));
         let routes = routes(&world, call);
-        let senders = (&dispatcher, &routes);
-        let firing = firing_parts(&config, &world, &windows, senders, &trusted_clock, &failure);
-        let firing = Firing::start(firing, hosted);
-        maintain_store(&config, &world, &groups, &space, &failure, &mut watches);
-        let replicas = replicas(&config, &groups, &dispatcher, space.clone(), &trusted_clock);
+        let firing = Firing::start(firing_parts(&common, &dispatcher, &routes), hosted);
+
+        // Serve requests, and maintain the stored data.
+        maintain_store(&common, &mut watches);
+        let replicas = replicas(&common, &dispatcher);
         maintain_runs(&config, &replicas, &failure, &mut watches);
         let router = Arc::new(router(&world, &replicas, &routes, &trusted_clock));
         watches.spawn(keep_handovers(groups.clone(), windows.clone(), router.clone()));
+
+        // Follow the directory, and start the loops that depend on it.
         let directory = follow_directory(&world, &router, &replicas, &dispatcher, &mut watches);
         compact_logs(&groups, space.clone(), &directory, &mut watches);
-        let calendars = keep_calendars(&config, &groups, &directory, &dispatcher, &trusted_clock, &failure);
-        watches.spawn(calendars);
-        watches.spawn(periods(&world, &groups, &router, &trusted_clock, &failure));
-        let foresight = foresight(&config, &world, &groups, &mut watches);
-        let known = (directory.as_ref(), space, dispatcher.clone(), foresight.clone());
-        let (cluster, operations) = part_in_cluster(&config, &world, &groups, known, (routes, peers), &trusted_clock);
-        let calls = (router.clone(), directory.as_ref(), cluster.clone());
-        watches.spawn(keep_alerts(&world, &groups, &windows, calls, &trusted_clock, &failure));
+        watches.spawn(keep_calendars(&common, &directory, &dispatcher));
+        watches.spawn(periods(&common, &router));
+        let foresight = foresight(&common, &mut watches);
+
+        // Report on the cluster, and send its alerts.
+        let operations = Arc::<Operations>::default();
+        let sources = activity_sources(&common, &directory, &dispatcher, &foresight, &operations);
+        let cluster = part_in_cluster(&common, &directory, sources, routes, peers);
+        watches.spawn(keep_alerts(&common, &router, &directory, &cluster));
         watches.extend(origins.map(|origins| origins.follow(cluster.clone())));
+
+        // Respond to peers, and move groups towards the plan.
         let is_alone = world.peers.is_none();
         let clock = trusted_clock.clone();
         let (mut loops, moving) = cluster_loops(&config, &mut world, local, &groups, replicas, &cluster, clock);
         loops.spawn(admin::log_nodes(world.view.clone(), dispatcher.events().clone()));
         let searches = dispatcher.searches();
         watch_time(&mut loops, &groups, searches, &world, &trusted_clock, &failure);
+
         Ok(Self {
             foresight,
             operations,
@@ -171,17 +209,17 @@ fn compact_logs(groups: &Groups, space: Space, directory: &DirectoryFollower, wa
     ));
 }
 
-fn foresight<P>(config: &Config, world: &World<P>, groups: &Groups, watches: &mut JoinSet<()>) -> Arc<Foresight> {
+fn foresight<P>(common: &CommonParts<'_, P>, watches: &mut JoinSet<()>) -> Arc<Foresight> {
     let foresight = Arc::new(Foresight::new(
-        world.deliver.clone(),
-        config.target_rules(),
-        config.is_set_up(),
+        common.world.deliver.clone(),
+        common.config.target_rules(),
+        common.config.is_set_up(),
     ));
     if foresight.target_rules.is_some() {
         watches.spawn(
             foresight
                 .clone()
-                .watch_blocked_targets(groups.clone(), world.metrics.fire.targets_blocked.clone()),
+                .watch_blocked_targets(common.groups.clone(), common.world.metrics.fire.targets_blocked.clone()),
         );
     }
     foresight
@@ -215,19 +253,18 @@ fn follow_directory<P>(
 }
 
 /// Starts the loops that trim histories on a full disk and verify the replicas.
-fn maintain_store<P>(
-    config: &Config,
-    world: &World<P>,
-    groups: &Groups,
-    space: &Space,
-    failure: &Failure,
-    watches: &mut JoinSet<()>,
-) {
-    let (space, view) = (space.clone(), world.view.clone());
-    let trim = trim::run(groups.clone(), space, view, failure.clone(), trim::POLL_INTERVAL);
+fn maintain_store<P>(common: &CommonParts<'_, P>, watches: &mut JoinSet<()>) {
+    let trim = trim::run(
+        common.groups.clone(),
+        common.space.clone(),
+        common.world.view.clone(),
+        common.failure.clone(),
+        trim::POLL_INTERVAL,
+    );
     watches.spawn(trim);
-    let verify_interval = Duration::from_secs(config.store.verify_interval_secs);
-    watches.spawn(groups.clone().keep_verified(verify_interval));
+
+    let verify_interval = Duration::from_secs(common.config.store.verify_interval_secs);
+    watches.spawn(common.groups.clone().keep_verified(verify_interval));
 }
 
 /// Starts the loops that maintain the lists of runs and their kept output.
@@ -248,60 +285,49 @@ fn channel_parts<P>(world: &World<P>) -> crate::ChannelParts {
 }
 
 fn keep_alerts<P>(
-    world: &World<P>,
-    groups: &Groups,
-    windows: &Windows,
-    (router, directory, cluster): (Arc<Router>, &DirectoryFollower, Cluster),
-    trusted_clock: &TrustedClock,
-    failure: &Failure,
+    common: &CommonParts<'_, P>,
+    router: &Arc<Router>,
+    directory: &DirectoryFollower,
+    cluster: &Cluster,
 ) -> impl Future<Output = ()> + use<P> {
     xcron_fire::features::alerts::keep_alerts(xcron_fire::features::alerts::AlertParts {
-        groups: groups.clone(),
-        router,
+        groups: common.groups.clone(),
+        router: router.clone(),
         directory: directory.watch(),
-        windows: windows.clone(),
+        windows: common.windows.clone(),
         messenger: Arc::new(messenger::ClusterMessenger {
-            own: world.messenger.clone(),
-            cluster,
+            own: common.world.messenger.clone(),
+            cluster: cluster.clone(),
         }),
-        clock: world.clock.clone(),
-        trusted_clock: trusted_clock.clone(),
-        metrics: world.metrics.fire.clone(),
-        failure: failure.clone(),
+        clock: common.world.clock.clone(),
+        trusted_clock: common.trusted_clock.clone(),
+        metrics: common.world.metrics.fire.clone(),
+        failure: common.failure.clone(),
     })
 }
 
-fn keep_calendars(
-    config: &Config,
-    groups: &Groups,
+fn keep_calendars<P>(
+    common: &CommonParts<'_, P>,
     directory: &DirectoryFollower,
     dispatcher: &Dispatcher,
-    trusted_clock: &TrustedClock,
-    failure: &Failure,
-) -> impl Future<Output = ()> + use<> {
+) -> impl Future<Output = ()> + use<P> {
     xcron_fire::features::calendars::keep_calendars(xcron_fire::features::calendars::CalendarParts {
-        groups: groups.clone(),
+        groups: common.groups.clone(),
         directory: directory.watch(),
         searches: dispatcher.searches().clone(),
-        trusted_clock: trusted_clock.clone(),
-        retention_ms: config.retention_secs * 1_000,
-        failure: failure.clone(),
+        trusted_clock: common.trusted_clock.clone(),
+        retention_ms: common.config.retention_secs * 1_000,
+        failure: common.failure.clone(),
     })
 }
 
-fn periods<P>(
-    world: &World<P>,
-    groups: &Groups,
-    router: &Arc<Router>,
-    trusted_clock: &TrustedClock,
-    failure: &Failure,
-) -> futures_util::future::BoxFuture<'static, ()> {
+fn periods<P>(common: &CommonParts<'_, P>, router: &Arc<Router>) -> futures_util::future::BoxFuture<'static, ()> {
     Box::pin(keep_periods(PeriodParts {
-        groups: groups.clone(),
+        groups: common.groups.clone(),
         router: router.clone(),
-        trusted_clock: trusted_clock.clone(),
-        metrics: world.metrics.fire.clone(),
-        failure: failure.clone(),
+        trusted_clock: common.trusted_clock.clone(),
+        metrics: common.world.metrics.fire.clone(),
+        failure: common.failure.clone(),
     }))
 }
 
@@ -326,54 +352,65 @@ fn peers<P>(world: &World<P>) -> Option<(Arc<net::Local>, Peers)> {
     Some((local, calls))
 }
 
-/// Also returns the node's bulk operations, which other nodes may ask for.
+/// The sources of what this node tells its peers about its own activity.
+fn activity_sources<P>(
+    common: &CommonParts<'_, P>,
+    directory: &DirectoryFollower,
+    dispatcher: &Dispatcher,
+    foresight: &Arc<Foresight>,
+    operations: &Arc<Operations>,
+) -> ActivitySources {
+    ActivitySources {
+        settings: OwnSettings::new(
+            common.config,
+            dispatcher.report_urls().secret.clone(),
+            &common.world.header_keys,
+        ),
+        foresight: foresight.clone(),
+        view: common.world.view.clone(),
+        space: common.space.clone(),
+        trusted_clock: common.trusted_clock.clone(),
+        output_bytes_max: common.config.fire.output_bytes_max,
+        groups: common.groups.clone(),
+        dispatcher: dispatcher.clone(),
+        directory: directory.watch(),
+        metrics: common.world.metrics.clone(),
+        deliver: common.world.deliver.clone(),
+        messenger: common.world.messenger.clone(),
+        audit: common.world.audit.clone(),
+        operations: operations.clone(),
+    }
+}
+
 fn part_in_cluster<P>(
-    config: &Config,
-    world: &World<P>,
-    groups: &Groups,
-    (directory, space, dispatcher, foresight): (&DirectoryFollower, Space, Dispatcher, Arc<Foresight>),
-    (routes, peers): (Routes, Option<Peers>),
-    trusted_clock: &TrustedClock,
-) -> (Cluster, Arc<Operations>) {
-    let memory = world.peers.as_ref().map(|peers| peers.memory.clone());
-    let operations = Arc::<Operations>::default();
-    let cluster = Cluster::new(admin::ClusterParts {
-        observing: Arc::new(admin::Observing::new(ActivitySources {
-            settings: OwnSettings::new(config, dispatcher.report_urls().secret.clone(), &world.header_keys),
-            foresight,
-            view: world.view.clone(),
-            space: space.clone(),
-            trusted_clock: trusted_clock.clone(),
-            output_bytes_max: config.fire.output_bytes_max,
-            groups: groups.clone(),
-            dispatcher,
-            directory: directory.watch(),
-            metrics: world.metrics.clone(),
-            deliver: world.deliver.clone(),
-            messenger: world.messenger.clone(),
-            audit: world.audit.clone(),
-            operations: operations.clone(),
-        })),
+    common: &CommonParts<'_, P>,
+    directory: &DirectoryFollower,
+    sources: ActivitySources,
+    routes: Routes,
+    peers: Option<Peers>,
+) -> Cluster {
+    let memory = common.world.peers.as_ref().map(|peers| peers.memory.clone());
+    Cluster::new(admin::ClusterParts {
+        observing: Arc::new(admin::Observing::new(sources)),
         remembered: Arc::new(move || memory.as_ref().map_or_default(Memory::addresses)),
-        foreign: world.peers.as_ref().and_then(|peers| peers.foreign.clone()),
-        node: world.identity.node,
-        cluster: world.identity.cluster,
-        view: world.view.clone(),
+        foreign: common.world.peers.as_ref().and_then(|peers| peers.foreign.clone()),
+        node: common.world.identity.node,
+        cluster: common.world.identity.cluster,
+        view: common.world.view.clone(),
         directory: directory.watch(),
         directory_age: directory.age(),
-        space,
-        gossip: world.peers.as_ref().map(|peers| peers.membership.clone()),
-        groups: groups.clone(),
+        space: common.space.clone(),
+        gossip: common.world.peers.as_ref().map(|peers| peers.membership.clone()),
+        groups: common.groups.clone(),
         routes,
         health: Arc::default(),
         peers,
-        metrics: world.metrics.cluster.clone(),
-        clock: world.clock.clone(),
-        trusted_clock: trusted_clock.clone(),
-        replace_after_ms: config.replace_after_secs * 1_000,
+        metrics: common.world.metrics.cluster.clone(),
+        clock: common.world.clock.clone(),
+        trusted_clock: common.trusted_clock.clone(),
+        replace_after_ms: common.config.replace_after_secs * 1_000,
         stopping: Arc::default(),
-    });
-    (cluster, operations)
+    })
 }
 
 /// Starts the loops for the cluster: the first set answers peers and publishes facts; the second set moves groups towards the
@@ -432,26 +469,19 @@ fn routes<P>(world: &World<P>, direct: Arc<dyn Call>) -> Routes {
     }
 }
 
-fn firing_parts<P>(
-    config: &Config,
-    world: &World<P>,
-    windows: &Windows,
-    (dispatcher, routes): (&Dispatcher, &Routes),
-    trusted_clock: &TrustedClock,
-    failure: &Failure,
-) -> firing::FiringParts {
+fn firing_parts<P>(common: &CommonParts<'_, P>, dispatcher: &Dispatcher, routes: &Routes) -> firing::FiringParts {
     firing::FiringParts {
-        windows: windows.clone(),
+        windows: common.windows.clone(),
         dispatcher: dispatcher.clone(),
         nodes: Arc::new(routes.clone()),
-        clock: world.clock.clone(),
-        trusted_clock: trusted_clock.clone(),
-        failure: failure.clone(),
-        blocking: world.blocking.clone(),
-        metrics: world.metrics.fire.clone(),
-        window_ms: config.fire.window_ms,
-        window_tasks_max: config.fire.window_tasks_max as usize,
-        count: world.identity.groups,
+        clock: common.world.clock.clone(),
+        trusted_clock: common.trusted_clock.clone(),
+        failure: common.failure.clone(),
+        blocking: common.world.blocking.clone(),
+        metrics: common.world.metrics.fire.clone(),
+        window_ms: common.config.fire.window_ms,
+        window_tasks_max: common.config.fire.window_tasks_max as usize,
+        count: common.world.identity.groups,
     }
 }
 
@@ -468,19 +498,13 @@ fn mark_settled<P>(world: &World<P>) -> Result<(), NodeError> {
     Ok(world.identity_store.save(&settled)?)
 }
 
-fn replicas(
-    config: &Config,
-    groups: &Groups,
-    dispatcher: &Dispatcher,
-    space: Space,
-    trusted_clock: &TrustedClock,
-) -> Replicas {
+fn replicas<P>(common: &CommonParts<'_, P>, dispatcher: &Dispatcher) -> Replicas {
     Replicas::new(router::ReplicaParts {
-        groups: groups.clone(),
-        deadline: Duration::from_millis(config.request_timeout_ms),
-        clock: Arc::new(trusted_clock.clone()),
-        space,
-        retention_ms: config.retention_secs * 1_000,
+        groups: common.groups.clone(),
+        deadline: Duration::from_millis(common.config.request_timeout_ms),
+        clock: Arc::new(common.trusted_clock.clone()),
+        space: common.space.clone(),
+        retention_ms: common.config.retention_secs * 1_000,
         flows: FlowLedgers::default(),
         quotas: Quotas::default(),
         backups: router::BackupViews::default(),
@@ -500,45 +524,37 @@ fn router<P>(world: &World<P>, replicas: &Replicas, routes: &Routes, trusted_clo
     })
 }
 
-fn dispatcher<P>(
-    config: &Config,
-    world: &World<P>,
-    groups: &Groups,
-    windows: &Windows,
-    (space, report_urls): (&Space, ReportUrls),
-    trusted_clock: &TrustedClock,
-    failure: &Failure,
-) -> Dispatcher {
+fn dispatcher<P>(common: &CommonParts<'_, P>, report_urls: ReportUrls) -> Dispatcher {
     let parts = dispatch::DispatchParts {
-        groups: groups.clone(),
-        windows: windows.clone(),
-        limits: config.queue_limits(),
+        groups: common.groups.clone(),
+        windows: common.windows.clone(),
+        limits: common.config.queue_limits(),
         bursts: dispatch::BurstLimits {
-            prepare_ms: config.fire.prepare_ms,
-            prepared_bytes: usize::try_from(config.fire.prepared_bytes).unwrap_or(usize::MAX),
-            preconnect_ms: config.fire.preconnect_ms,
-            unrecorded_max: config.fire.unrecorded_max as usize,
+            prepare_ms: common.config.fire.prepare_ms,
+            prepared_bytes: usize::try_from(common.config.fire.prepared_bytes).unwrap_or(usize::MAX),
+            preconnect_ms: common.config.fire.preconnect_ms,
+            unrecorded_max: common.config.fire.unrecorded_max as usize,
         },
-        lacks_files: config.fire.in_flight_max > config.files.in_flight,
-        deliver: world.deliver.clone(),
-        capture: config.fire.capture,
+        lacks_files: common.config.fire.in_flight_max > common.config.files.in_flight,
+        deliver: common.world.deliver.clone(),
+        capture: common.config.fire.capture,
         report_urls,
-        space: space.clone(),
-        retry: config.retry.stated_policy(),
-        retention_ms: config.retention_secs * 1_000,
-        failed_retention_ms: match config.failed_retention_secs {
+        space: common.space.clone(),
+        retry: common.config.retry.stated_policy(),
+        retention_ms: common.config.retention_secs * 1_000,
+        failed_retention_ms: match common.config.failed_retention_secs {
             0 => xcron_types::limits::FAILED_MS_MAX,
             secs => secs * 1_000,
         },
-        expires_open_failures: config.failed_retention_secs != 0,
-        clock: world.clock.clone(),
-        trusted_clock: trusted_clock.clone(),
-        entropy: world.entropy.clone(),
-        metrics: world.metrics.fire.clone(),
-        failure: failure.clone(),
+        expires_open_failures: common.config.failed_retention_secs != 0,
+        clock: common.world.clock.clone(),
+        trusted_clock: common.trusted_clock.clone(),
+        entropy: common.world.entropy.clone(),
+        metrics: common.world.metrics.fire.clone(),
+        failure: common.failure.clone(),
     };
-    let dispatcher = Dispatcher::counting_busy(parts, world.metrics.busy_responses.clone());
-    dispatcher.set_slow_limits(config.slow_limits());
+    let dispatcher = Dispatcher::counting_busy(parts, common.world.metrics.busy_responses.clone());
+    dispatcher.set_slow_limits(common.config.slow_limits());
     dispatcher
 }
 
