@@ -3,7 +3,7 @@
 //! Owns its content and the effect of an edit. `router/directory.rs` keeps the directory of each node up to date.
 //!
 //! The last backup's time is stored in the directory, because a backup job that never runs would report nothing. It
-//! has a reserved flow key (`directory/marks.rs`).
+//! is one of the [`Marks`].
 //!
 //! A namespace's share of the directory is checked before the edit enters the log, so the limit can change without
 //! changing how edits apply. An edit based on an older revision is accepted unless a later edit touched the same item.
@@ -41,7 +41,7 @@ mod team;
 mod timed_pauses;
 
 pub use alerting::Conflict;
-pub use marks::{Followed, Lineage, Restored};
+pub use marks::{Followed, Lineage, Marks, Restored};
 pub use order::EditLog;
 pub use revoked::RevokedToken;
 pub use team::Denied;
@@ -57,8 +57,9 @@ pub struct Directory {
     pub replicas: Option<u8>,
     /// The tokens of the API, by name.
     pub tokens: BTreeMap<String, Token>,
-    /// The limits of flows, by `core/flow.rs::flow_key`. To list them, use [`Self::user_flows`].
+    /// The limits of flows, by `core/flow.rs::flow_key`.
     pub flows: BTreeMap<String, FlowLimits>,
+    pub marks: Marks,
     /// The limits on tasks that namespaces have themselves, by name. [`Self::quota`] has what holds.
     pub quotas: BTreeMap<String, Quota>,
     /// The same for callbacks.
@@ -232,14 +233,18 @@ impl Directory {
 }
 
 impl Directory {
-    /// Changes the limits of a flow. A flow without limits is forgotten. `None`: there is no room for more.
+    /// Changes the limits of a flow, or a mark. `None` means that there is no room for more.
     fn limit(&mut self, key: &str, change: impl FnOnce(&mut FlowLimits)) -> Option<()> {
-        let mut limits = self.flows.remove(key).unwrap_or_default();
-        change(&mut limits);
-        if !limits.is_free() {
-            self.flows.insert(key.to_owned(), limits);
+        if Marks::is_key(key) {
+            let mut stored = self.marks.stored().clone();
+            change_limits(&mut stored, key, change);
+            self.marks = Marks::decode(stored);
+        } else {
+            change_limits(&mut self.flows, key, change);
         }
-        (self.flows.len() <= FLOWS_MAX).then_some(())
+
+        // Marks are stored among the flows, and logged edits must apply as they did, so they count too.
+        (self.flows.len() + self.marks.stored().len() <= FLOWS_MAX).then_some(())
     }
 
     /// Replaces the quota of a namespace. An empty part is not stored. `None`: there is no room for more.
@@ -253,6 +258,15 @@ impl Directory {
             self.fire_quotas.insert(name.to_owned(), fires);
         }
         (self.with_quotas().len() <= QUOTAS_MAX).then_some(())
+    }
+}
+
+/// Changes an entry of `flows`. A flow without limits is forgotten.
+fn change_limits(flows: &mut BTreeMap<String, FlowLimits>, key: &str, change: impl FnOnce(&mut FlowLimits)) {
+    let mut limits = flows.remove(key).unwrap_or_default();
+    change(&mut limits);
+    if !limits.is_free() {
+        flows.insert(key.to_owned(), limits);
     }
 }
 
@@ -353,17 +367,6 @@ mod tests {
             assert_eq!(directory.flows.len(), count, "{edit:?}");
         }
         assert_eq!(directory.revision, 4);
-    }
-
-    #[test]
-    fn the_time_of_a_backup_is_no_flow_of_a_user() {
-        let edit = Edit::backed_up(7);
-        let directory = Directory::default().edited(&edit).expect("there is room");
-        assert_eq!(
-            (directory.last_backup_ms(), directory.user_flows().count()),
-            (Some(7), 0)
-        );
-        assert!(xcron_types::id::Namespace::parse(crate::flow::parts_of(marks::LAST_BACKUP).0).is_err());
     }
 
     fn quota(pending: Option<u64>, attempts_per_second: Option<u32>) -> FullQuota {

@@ -152,7 +152,7 @@ impl Keeper {
     /// Takes over the limits and the hold in the directory. Called at least once a second, so it also ends timed pauses.
     fn learn(&mut self, directory: &Directory) {
         // Before the first limits are set, because these let fires begin.
-        self.parts.dispatcher.set_restored(directory.restored());
+        self.parts.dispatcher.set_restored(directory.restored().cloned());
         self.parts.dispatcher.hold(directory.holds_firing());
         let metrics = &self.parts.metrics;
         metrics.firing_held.set(directory.holds_firing());

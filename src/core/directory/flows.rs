@@ -46,10 +46,10 @@ impl Directory {
         keys.any(|key| key.contains("://") && self.is_flow_paused(key, now_ms))
     }
 
-    /// The keys of the users' flows that have limits or are paused at `now_ms`.
+    /// The keys of the flows that have limits or are paused at `now_ms`.
     pub fn limited_flow_keys(&self, now_ms: u64) -> BTreeSet<&String> {
         let paused = self.timed_pauses.keys().filter(|key| self.is_flow_paused(key, now_ms));
-        self.user_flows().map(|(key, _)| key).chain(paused).collect()
+        self.flows.keys().chain(paused).collect()
     }
 
     pub fn flow_pace(&self, key: &str) -> Pace {

@@ -1,14 +1,17 @@
 //! The *marks* with which the directory (the replicated cluster settings) records backups, restores, freezes, its nodes
 //! and revoked tokens.
 //!
-//! Each mark is encoded as the pause of a flow in a namespace that cannot exist. Unlike a new section of the directory,
-//! a new mark does not prevent a downgrade. Times are in milliseconds since the Unix epoch.
+//! [`Marks`] has a field for each. In the log and on disk, a mark is the pause of a flow in a namespace that cannot
+//! exist, because unlike a new section of the directory, that does not prevent a downgrade. Times are in milliseconds
+//! since the Unix epoch.
+
+use std::collections::BTreeMap;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use crate::backup::{OTHER_SECRET, is_other_secret};
-use crate::directory::{Directory, Edit};
+use crate::directory::{Directory, Edit, RevokedToken};
 use crate::due::DueAttempt;
 use crate::flow::{FlowLimits, FlowPause};
 use crate::op::AttemptResult;
@@ -16,7 +19,7 @@ use xcron_types::cluster::ClusterProblem;
 use xcron_types::instant::rfc3339_ms;
 
 const PREFIX: &str = "xcron.internal/";
-pub(super) const LAST_BACKUP: &str = "xcron.internal/last-backup";
+const LAST_BACKUP: &str = "xcron.internal/last-backup";
 const FOLLOWED: &str = "xcron.internal/followed";
 const RESTORED: &str = "xcron.internal/restored";
 const FROZEN: &str = "xcron.internal/frozen";
@@ -36,6 +39,58 @@ const LAG_MS_MAX: u64 = 2 * 60_000;
 /// For this long after a restore, a cluster secret that differs from the backup's is reported as a mistake rather than
 /// accepted as a rotation.
 const SECRET_WARNING_DURATION_MS: u64 = 24 * 3_600_000;
+
+/// The facts that the directory records about the cluster itself. Only an [`Edit`] changes them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Marks {
+    last_backup_ms: Option<u64>,
+    followed: Option<Followed>,
+    follower_node: Option<String>,
+    follower_problem: Option<String>,
+    restored: Option<Restored>,
+    lineage: Lineage,
+    is_frozen: bool,
+    is_rehearsal: bool,
+    /// JSON, whose form `cluster/admin/roster.rs` owns.
+    roster: Option<String>,
+    pub(super) revoked_tokens: Vec<RevokedToken>,
+    /// The entries from which the fields above are decoded. All replicas must store the same bytes, so each mark keeps
+    /// its text, and so do the marks that this release does not know.
+    stored: BTreeMap<String, FlowLimits>,
+}
+
+impl Marks {
+    /// Whether the stored flow with this key is a mark.
+    pub(crate) fn is_key(key: &str) -> bool {
+        key.starts_with(PREFIX)
+    }
+
+    pub(crate) fn decode(stored: BTreeMap<String, FlowLimits>) -> Self {
+        let pause = |key: &str| stored.get(key)?.pause.as_ref();
+
+        Self {
+            last_backup_ms: pause(LAST_BACKUP).map(|pause| pause.at_ms),
+            followed: parse_note(pause(FOLLOWED)),
+            follower_node: parse_note(pause(FOLLOWER_NODE)),
+            follower_problem: parse_note(pause(FOLLOWER_PROBLEM)),
+            restored: parse_note(pause(RESTORED)),
+            lineage: parse_note(pause(LINEAGE)).unwrap_or_default(),
+            is_frozen: stored.contains_key(FROZEN),
+            is_rehearsal: stored.contains_key(REHEARSAL),
+            roster: pause(ROSTER).map(|pause| pause.note.clone()),
+            revoked_tokens: parse_note(pause(REVOKED_TOKENS)).unwrap_or_default(),
+            stored,
+        }
+    }
+
+    pub(crate) fn stored(&self) -> &BTreeMap<String, FlowLimits> {
+        &self.stored
+    }
+}
+
+fn parse_note<T: DeserializeOwned>(pause: Option<&FlowPause>) -> Option<T> {
+    serde_json::from_str(&pause?.note).ok()
+}
 
 /// The progress of the continuous backup (`xcron backup follow`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -222,46 +277,41 @@ impl Edit {
     /// wait.
     pub fn passes_freeze(&self) -> bool {
         matches!(self, Self::RemoveToken(_) | Self::RemoveNode(_))
-            || matches!(self, Self::PauseFlow(key, _) if key.starts_with(PREFIX) && key != RESTORED)
+            || matches!(self, Self::PauseFlow(key, _) if Marks::is_key(key) && key != RESTORED)
     }
 }
 
 impl Directory {
-    /// The flows that users have limited, by key.
-    pub fn user_flows(&self) -> impl Iterator<Item = (&String, &FlowLimits)> {
-        self.flows.iter().filter(|(key, _)| !key.starts_with(PREFIX))
-    }
-
     /// When the last backup was completed.
     pub fn last_backup_ms(&self) -> Option<u64> {
-        Some(self.flows.get(LAST_BACKUP)?.pause.as_ref()?.at_ms)
+        self.marks.last_backup_ms
     }
 
     pub fn followed(&self) -> Option<Followed> {
-        self.read_mark(FOLLOWED)
+        self.marks.followed
     }
 
     /// Whether the cluster has a continuous backup that last read through the node with this id.
     pub fn is_followed_through(&self, id: &str) -> bool {
-        self.followed().is_some() && self.read_mark::<String>(FOLLOWER_NODE).as_deref() == Some(id)
+        self.followed().is_some() && self.marks.follower_node.as_deref() == Some(id)
     }
 
-    pub fn restored(&self) -> Option<Restored> {
-        self.read_mark(RESTORED)
+    pub fn restored(&self) -> Option<&Restored> {
+        self.marks.restored.as_ref()
     }
 
     pub fn lineage(&self) -> Lineage {
-        self.read_mark(LINEAGE).unwrap_or_default()
+        self.marks.lineage.clone()
     }
 
     /// Whether the cluster is a restore rehearsal, which sends no callbacks or alerts and cannot be backed up.
     pub fn is_rehearsal(&self) -> bool {
-        self.flows.contains_key(REHEARSAL)
+        self.marks.is_rehearsal
     }
 
-    pub(crate) fn without_marks(mut self) -> Self {
-        self.flows.retain(|key, _| !key.starts_with(PREFIX));
+    pub(crate) fn without_marks(self) -> Self {
         Self {
+            marks: Marks::default(),
             revision: 0,
             firing_held_ms: None,
             ..self
@@ -269,7 +319,7 @@ impl Directory {
     }
 
     pub fn is_frozen(&self) -> bool {
-        self.flows.contains_key(FROZEN)
+        self.marks.is_frozen
     }
 
     /// Whether no node may begin a callback.
@@ -279,11 +329,7 @@ impl Directory {
 
     /// Reads what [`Edit::roster`] has stored.
     pub fn roster<T: DeserializeOwned>(&self) -> Option<T> {
-        self.read_mark(ROSTER)
-    }
-
-    pub(super) fn read_mark<T: DeserializeOwned>(&self, key: &str) -> Option<T> {
-        serde_json::from_str(&self.flows.get(key)?.pause.as_ref()?.note).ok()
+        serde_json::from_str(self.marks.roster.as_ref()?).ok()
     }
 
     /// The problem to show in the cluster's status while runs are on hold, frozen or in a rehearsal. Otherwise `None`.
@@ -317,14 +363,13 @@ impl Directory {
         let Some(progress) = self.followed() else {
             return Vec::new();
         };
-        let current_error: Option<String> = self.read_mark(FOLLOWER_PROBLEM);
 
         let mut problems = Vec::new();
         if progress.restorable_ms + LAG_MS_MAX < now_ms {
             let since = rfc3339_ms(progress.restorable_ms);
             problems.push(ClusterProblem::BackupBehind { since });
         }
-        if let Some(detail) = current_error {
+        if let Some(detail) = self.marks.follower_problem.clone() {
             problems.push(ClusterProblem::BackupFailing { detail });
         }
         problems
@@ -346,6 +391,10 @@ impl Directory {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::flow::parts_of;
+    use crate::stored::{decode_directory, encode_directory};
+    use xcron_types::id::Namespace;
+    use xcron_types::limits::FLOWS_MAX;
 
     #[test]
     fn the_text_of_marks_is_frozen() {
@@ -369,6 +418,58 @@ mod tests {
                 restorable_ms: 1
             }))),
             r#"{"saved_ms":2,"restorable_ms":1}"#
+        );
+    }
+
+    #[test]
+    fn the_time_of_a_backup_is_no_flow() {
+        let directory = Directory::default().edited(&Edit::backed_up(7)).expect("there is room");
+
+        assert_eq!((directory.last_backup_ms(), directory.flows.len()), (Some(7), 0));
+        assert!(Namespace::parse(parts_of(LAST_BACKUP).0).is_err());
+    }
+
+    #[test]
+    fn marks_are_stored_among_the_flows_with_their_own_text() {
+        let entries = [
+            ("shop/api", "maintenance"),
+            (FOLLOWED, r#"{ "restorable_ms": 1, "saved_ms": 2, "later": true }"#),
+            ("xcron.internal/unknown", "?"),
+            ("zoo/api", ""),
+        ];
+        let mut directory = Directory::default();
+        let mut as_flows = Directory::default();
+        for (key, note) in entries {
+            let pause = Some(FlowPause {
+                at_ms: 0,
+                note: note.to_owned(),
+            });
+            let edit = Edit::PauseFlow(key.to_owned(), pause.clone());
+            directory = directory.edited(&edit).expect("there is room");
+
+            as_flows.flows.entry(key.to_owned()).or_default().pause = pause;
+            as_flows.revision += 1;
+        }
+
+        assert_eq!(Vec::from_iter(directory.flows.keys()), ["shop/api", "zoo/api"]);
+        assert_eq!(directory.followed().map(|followed| followed.saved_ms), Some(2));
+        assert_eq!(encode_directory(&directory), encode_directory(&as_flows));
+        assert_eq!(decode_directory(&encode_directory(&directory)), Ok(directory));
+    }
+
+    #[test]
+    fn a_mark_takes_the_place_of_a_flow() {
+        let mut directory = Directory::default().edited(&Edit::backed_up(7)).expect("there is room");
+        let keys = (1..FLOWS_MAX).map(|number| format!("shop/{number}"));
+        directory.flows = keys.map(|key| (key, FlowLimits::default())).collect();
+
+        let pause = FlowPause {
+            at_ms: 0,
+            note: String::new(),
+        };
+        assert_eq!(
+            directory.edited(&Edit::PauseFlow("shop/last".to_owned(), Some(pause))),
+            None
         );
     }
 

@@ -24,14 +24,14 @@ pub struct RevokedToken {
 
 impl Directory {
     /// The remembered revoked tokens, oldest first.
-    pub fn revoked_tokens(&self) -> Vec<RevokedToken> {
-        self.read_mark(REVOKED_TOKENS).unwrap_or_default()
+    pub fn revoked_tokens(&self) -> &[RevokedToken] {
+        &self.marks.revoked_tokens
     }
 
     /// Returns the edit that adds `token` to [`Self::revoked_tokens`]. If the list is full, the namespace with the most
     /// entries loses its oldest.
     pub fn remember_revoked(&self, name: &str, token: &Token, now_ms: u64) -> Edit {
-        let mut tokens = self.revoked_tokens();
+        let mut tokens = self.revoked_tokens().to_vec();
         tokens.retain(|known| known.forget_ms > now_ms);
         tokens.push(RevokedToken {
             name: name.to_owned(),

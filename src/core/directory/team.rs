@@ -124,9 +124,7 @@ impl Directory {
         }
 
         // All namespaces share `FLOWS_MAX` slots. `has_room` allows a namespace fewer of them as the free ones run out.
-        // xcron's internal entries in `self.flows` use no slot, so `user_flows` leaves them out.
-        let cluster_flows = self.user_flows().count();
-        if !has_room(own_flows, cluster_flows, FLOWS_MAX) {
+        if !has_room(own_flows, self.flows.len(), FLOWS_MAX) {
             return Err(Denied::Flows(own_flows));
         }
         if name_bytes > FLOW_NAMES_BYTES_MAX {

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::features::alerts::rule::{Conditions, Rule, RuleOption};
+use crate::features::alerts::rule::{Conditions, Rule};
 use crate::form::callback::check_name;
 use crate::form::range::duration_within;
 use crate::form::read::labels;
@@ -93,12 +93,8 @@ fn read_digest_ms(given: Option<Duration>) -> Result<u64, Invalid> {
 
 /// Copies the options `cluster` and `incidents` to the rule, where `when` sets them.
 fn set_options(rule: &mut Rule, when: &AlertConditions) {
-    if let Some(is_enabled) = when.cluster {
-        rule.set_option(RuleOption::Cluster, is_enabled);
-    }
-    if let Some(is_enabled) = when.incidents {
-        rule.set_option(RuleOption::Incidents, is_enabled);
-    }
+    rule.cluster = when.cluster;
+    rule.incidents = when.incidents;
 }
 
 /// Returns a rule's `when` without `cluster`, `incidents` and `fallback`, which are options rather than conditions.
@@ -132,13 +128,11 @@ pub(crate) fn show_rule(rule: &Rule) -> AlertDefinition {
     when.no_success_for = rule.when.no_success_for_ms.map(Duration::from_millis);
     when.lost = rule.when.lost;
     when.overdue = rule.when.overdue;
-    when.cluster = rule.option(RuleOption::Cluster);
-    when.incidents = rule.option(RuleOption::Incidents);
+    when.cluster = rule.cluster;
+    when.incidents = rule.incidents;
     when.ignore = rule.ignores_tasks();
     when.fallback = rule.when.is_fallback;
 
-    // `rule.labels` also stores the rule's options, which `task_labels` leaves out.
-    let labels = rule.task_labels().map(|(name, value)| (name.clone(), value.clone()));
     let tasks = if rule.tasks.is_empty() {
         None
     } else {
@@ -147,7 +141,7 @@ pub(crate) fn show_rule(rule: &Rule) -> AlertDefinition {
 
     let mut shown = AlertDefinition::default();
     shown.matches = AlertMatch {
-        labels: labels.collect(),
+        labels: rule.labels.clone(),
         tasks,
     };
     shown.channels.clone_from(&rule.channels);
@@ -159,7 +153,7 @@ pub(crate) fn show_rule(rule: &Rule) -> AlertDefinition {
 /// Like [`show_rule`], for an export. An operator imports that, so a team's rule must say that it leaves out the cluster.
 pub(crate) fn export_rule(rule: &Rule) -> AlertDefinition {
     let mut exported = show_rule(rule);
-    if rule.option(RuleOption::OfTeam).is_some() {
+    if rule.is_of_team {
         exported.when.get_or_insert_default().cluster.get_or_insert(false);
     }
     exported

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::directory::Directory;
+use crate::directory::{Directory, Marks};
+use crate::flow::FlowLimits;
 use crate::quota::FullQuota;
 use crate::stored::sections::{Sections, sections};
 use crate::stored::{RecordError, decode, versioned};
@@ -41,7 +42,8 @@ pub fn encode_directory(directory: &Directory) -> Vec<u8> {
     let mut sections = Sections::default();
     sections.put(REPLICAS, directory.replicas);
     sections.put(TOKENS, unless_empty(&directory.tokens));
-    sections.put(FLOWS, unless_empty(&directory.flows));
+    let flows_and_marks: BTreeMap<_, _> = directory.flows.iter().chain(directory.marks.stored()).collect();
+    sections.put(FLOWS, unless_empty(&flows_and_marks));
     sections.put(QUOTAS, unless_empty(&directory.quotas));
     sections.put(FIRING_HELD, directory.firing_held_ms);
     let removed_nodes = Some(&directory.removed_nodes).filter(|nodes| !nodes.is_empty());
@@ -78,6 +80,9 @@ pub fn decode_directory(bytes: &[u8]) -> Result<Directory, RecordError> {
     record.sections.check(WHAT, SECTIONS)?;
     let (tasks, fires) = record.sections.get(WHAT, DEFAULT_QUOTA)?.unwrap_or_default();
     let (calendar_version, calendars) = record.sections.get(WHAT, CALENDARS)?.unwrap_or_default();
+    let mut flows: BTreeMap<String, FlowLimits> = record.sections.get(WHAT, FLOWS)?.unwrap_or_default();
+    let marks = Marks::decode(flows.extract_if(.., |key, _| Marks::is_key(key)).collect());
+
     Ok(Directory {
         calendars,
         calendar_version,
@@ -87,7 +92,8 @@ pub fn decode_directory(bytes: &[u8]) -> Result<Directory, RecordError> {
         timed_pauses: record.sections.get(WHAT, TIMED_PAUSES)?.unwrap_or_default(),
         replicas: record.sections.get(WHAT, REPLICAS)?,
         tokens: record.sections.get(WHAT, TOKENS)?.unwrap_or_default(),
-        flows: record.sections.get(WHAT, FLOWS)?.unwrap_or_default(),
+        flows,
+        marks,
         quotas: record.sections.get(WHAT, QUOTAS)?.unwrap_or_default(),
         fire_quotas: record.sections.get(WHAT, FIRE_QUOTAS)?.unwrap_or_default(),
         default_quota: FullQuota::new(tasks, fires),

@@ -379,7 +379,7 @@ impl Access {
             };
             tokens.callers = Arc::new(known.tokens.iter().filter_map(owner).collect());
             tokens.has_teams = known.tokens.values().any(|token| token.namespace.is_some());
-            tokens.revoked = known.revoked_tokens();
+            tokens.revoked = known.revoked_tokens().to_vec();
             tokens.revision = known.revision;
         }
         Some(tokens.callers.clone())

@@ -207,7 +207,7 @@ impl Restoring {
         store.edit_restored(meta, Edit::HoldFiring(held_ms))?;
         store.edit_restored(meta, Edit::frozen(None))?;
         if let Some(Provenance { at_ms, secrets, .. }) = self.provenance.take() {
-            let before = old.restored().filter(|_| is_exact).unwrap_or_default();
+            let before = old.restored().filter(|_| is_exact).cloned().unwrap_or_default();
             let doubt_ms = if is_exact {
                 before.doubt_ms
             } else {

@@ -16,7 +16,7 @@ use xcron_core::directory::resource::Resource;
 use xcron_core::features::alerts::channel::{notification, without_reply};
 use xcron_core::features::alerts::coverage::has_incident_channel;
 use xcron_core::features::alerts::rows::KeptMessage;
-use xcron_core::features::alerts::rule::{Rule, RuleOption};
+use xcron_core::features::alerts::rule::Rule;
 use xcron_core::form::rule::{NO_INCIDENT_CHANNEL, refuse_condition_in_place_of_failures};
 use xcron_types::alerts::{Alert, AlertConditions, AlertDefinition, AlertMessageList, ListedMessage};
 use xcron_types::id::DEFAULT;
@@ -174,7 +174,7 @@ fn redact(stored: &mut KeptMessage, redaction: Redaction) {
 /// Keeps a rule from reporting the cluster's problems, for a caller whose token is limited to one namespace. Fails if
 /// the rule asks for them explicitly.
 fn exclude_cluster_alerts(rule: &mut Rule, request: &ResourceRequest) -> Result<(), Invalid> {
-    if rule.option(RuleOption::Cluster) == Some(true) {
+    if rule.cluster == Some(true) {
         return Err(malformed("`when.cluster` needs a token for all namespaces"));
     }
     if rule.ignores_tasks() {
@@ -184,7 +184,7 @@ fn exclude_cluster_alerts(rule: &mut Rule, request: &ResourceRequest) -> Result<
     // A rule in the namespace `default` covers the cluster implicitly, or may after an operator's edit. The option
     // `OfTeam` turns that off.
     if request.caller.namespace.as_str() == DEFAULT {
-        rule.set_option(RuleOption::OfTeam, true);
+        rule.is_of_team = true;
     }
     Ok(())
 }
@@ -192,20 +192,20 @@ fn exclude_cluster_alerts(rule: &mut Rule, request: &ResourceRequest) -> Result<
 /// Whether `rule` replaces a team's rule, and still sends to one of its channels. An operator's edit must not make such a
 /// rule cover the cluster by default.
 fn keeps_channel_of_teams_rule(rule: &Rule, request: &ResourceRequest) -> bool {
-    request.stored_resource::<Rule>().is_ok_and(|stored| {
-        stored.option(RuleOption::OfTeam).is_some() && stored.channels.iter().any(|name| rule.channels.contains(name))
-    })
+    request
+        .stored_resource::<Rule>()
+        .is_ok_and(|stored| stored.is_of_team && stored.channels.iter().any(|name| rule.channels.contains(name)))
 }
 
 /// Keeps a team's rule from covering the cluster after an update, whoever sends it.
 fn keep_cluster_excluded(rule: &mut Rule, old: &Rule) -> Result<(), Invalid> {
-    if let Some(is_of_team) = old.option(RuleOption::OfTeam) {
-        if rule.option(RuleOption::Cluster) == Some(true) {
+    if old.is_of_team {
+        if rule.cluster == Some(true) {
             return Err(malformed(
                 "`when.cluster` cannot be added to a team's rule: create a rule of your own",
             ));
         }
-        rule.set_option(RuleOption::OfTeam, is_of_team);
+        rule.is_of_team = true;
     }
     Ok(())
 }
@@ -214,9 +214,7 @@ fn keep_cluster_excluded(rule: &mut Rule, old: &Rule) -> Result<(), Invalid> {
 fn refuse_cluster_without_incidents(rule: &Rule, request: &ResourceRequest) -> Result<(), Invalid> {
     let directory = &request.directory;
     let namespace = request.caller.namespace.as_str();
-    let is_mute = |rule: &Rule| {
-        rule.option(RuleOption::Cluster) == Some(true) && !has_incident_channel(directory, namespace, rule)
-    };
+    let is_mute = |rule: &Rule| rule.cluster == Some(true) && !has_incident_channel(directory, namespace, rule);
     // An unknown channel has an error of its own.
     let has_known_channel =
         (directory.channels_of(namespace)).any(|(name, _)| rule.channels.iter().any(|own| own == name));
@@ -273,8 +271,8 @@ impl ApiResource for Rule {
         // asks for cluster alerts, and turn them off where they are only implied.
         if request.caller.is_limited_to_one_namespace() {
             exclude_cluster_alerts(&mut rule, request)?;
-        } else if rule.option(RuleOption::Cluster).is_none() && keeps_channel_of_teams_rule(&rule, request) {
-            rule.set_option(RuleOption::OfTeam, true);
+        } else if rule.cluster.is_none() && keeps_channel_of_teams_rule(&rule, request) {
+            rule.is_of_team = true;
         }
         if request.is_patch
             && let Ok(old) = request.stored_resource()

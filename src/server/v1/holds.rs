@@ -110,7 +110,7 @@ async fn overdue(
         .ok_or_else(|| ApiError::malformed("`page_token` is invalid; start again without it"))?;
 
     // The record of the restore, in this node's copy of the cluster settings, decides which runs are withheld.
-    let restore_record = directory::known(&api)?.restored().unwrap_or_default();
+    let restore_record = directory::known(&api)?.restored().cloned().unwrap_or_default();
     // `continuity` is the service that deals with restores. It reads the overdue runs from the Raft groups.
     let read_from_raft_groups = api.continuity.overdue(from, restore_record);
     let message_on_failure = "could not list the runs";
@@ -184,7 +184,7 @@ async fn resume_firing(
 /// Both times are stored in the directory's record of the last restore. If there was no restore, the edit creates it.
 #[inline]
 fn edit_that_fails_overdue_runs(directory: &Directory, held_since_ms: u64, now_ms: u64) -> Edit {
-    let mut restored = directory.restored().unwrap_or_default();
+    let mut restored = directory.restored().cloned().unwrap_or_default();
     // Only tasks created before `at_ms` are affected. A recovery does not set that time, so advance it here.
     restored.at_ms = restored.at_ms.max(held_since_ms);
     restored.fail_before_ms = now_ms;

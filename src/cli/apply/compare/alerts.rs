@@ -5,7 +5,7 @@
 use crate::apply::compare::{Comparer, ComparisonError};
 use crate::apply::manifest::Body;
 use crate::resource::found;
-use xcron_core::features::alerts::rule::{Rule, RuleOption};
+use xcron_core::features::alerts::rule::Rule;
 use xcron_core::form::rule::{NO_INCIDENT_CHANNEL, read_rule, refuse_condition_in_place_of_failures};
 use xcron_types::alerts::{ChannelDefinition, ChannelKind};
 use xcron_types::json::{RawJson, malformed};
@@ -35,7 +35,7 @@ impl Comparer<'_> {
 
     /// Whether `rule` asks for the cluster's problems, although none of its channels would get them.
     async fn is_mute_about_cluster(&self, rule: &Rule) -> Result<bool, ComparisonError> {
-        if rule.option(RuleOption::Cluster) != Some(true) {
+        if rule.cluster != Some(true) {
             return Ok(false);
         }
 

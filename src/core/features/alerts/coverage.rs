@@ -1,7 +1,7 @@
 //! Decides whether a namespace's own alert rules report a finding. The operator's rule reports all other findings.
 
 use crate::directory::Directory;
-use crate::features::alerts::rule::{Rule, RuleOption};
+use crate::features::alerts::rule::Rule;
 use crate::flow::parts_of;
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::tokens::Scope;
@@ -29,7 +29,7 @@ impl Rule {
     /// A stored or imported rule may not say who wrote it. So where a team could have, only an explicit
     /// `when.cluster` is enough.
     pub(super) fn sees_all_namespaces(&self, namespace: &str, directory: &Directory) -> bool {
-        if let Some(covers_cluster) = self.option(RuleOption::Cluster) {
+        if let Some(covers_cluster) = self.cluster {
             return covers_cluster;
         }
 

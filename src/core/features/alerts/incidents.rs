@@ -130,7 +130,7 @@ impl IncidentLog {
     pub fn observe(&self, evidence: &Evidence<'_>) -> Observations {
         let mut observations = Observations::new(evidence, &self.new_events, self.late_runs_seen_until_ms);
         for trouble in &self.troubles {
-            observations.expect(&trouble.subject, trouble.severity > 0, trouble.last_target());
+            observations.expect(&trouble.subject, trouble.severity > 0, trouble.last_target.as_deref());
         }
         observations
     }
@@ -226,7 +226,7 @@ impl IncidentLog {
                 .retain(|trouble| trouble.subject.other_namespace(&observations.namespace).is_none());
         }
         if !observations.covers_cluster {
-            self.troubles.retain(|trouble| !trouble.is_only_for_operator());
+            self.troubles.retain(|trouble| !trouble.is_only_for_operator);
         }
     }
 
@@ -312,7 +312,7 @@ impl IncidentLog {
     fn update_troubles(&mut self, observations: &Observations, now_ms: u64) {
         for trouble in &mut self.troubles {
             trouble.migrate(observations.of(&trouble.subject));
-            trouble.update_marks(observations, now_ms);
+            trouble.update_audience(observations, now_ms);
         }
 
         let are_many_open = self.open().filter(|trouble| trouble.stage != Stage::New).count() >= MANY_TROUBLES;
@@ -320,8 +320,10 @@ impl IncidentLog {
         let incidents = Incident::group(&mut self.troubles, observations);
 
         let mut widespread_causes = BTreeSet::new();
+        let mut is_failure_widespread = false;
         if incidents.iter().filter(|incident| incident.is_open()).count() >= MANY_INCIDENTS {
             widespread_causes.extend(incidents.iter().flat_map(|incident| incident.known_causes(now_ms)));
+            is_failure_widespread = incidents.iter().any(|incident| incident.has_known_failure(now_ms));
         }
 
         for mut incident in incidents {
@@ -331,6 +333,7 @@ impl IncidentLog {
             let context = ReviewContext {
                 known_outage: known_outage.as_ref(),
                 known_causes: &known_causes,
+                knows_of_failure: is_failure_widespread || incident.has_known_failure(now_ms),
                 are_many_open,
                 is_report_complete: observations.is_report_complete,
                 last_notice_ms: self.last_notice_ms,

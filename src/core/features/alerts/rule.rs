@@ -1,17 +1,20 @@
 //! An alert rule: which events of which tasks go to which channels.
 
+mod stored;
+
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use self::stored::{StoredConditions, StoredRule};
 use xcron_types::alerts::ChannelKind;
 use xcron_types::id::DEFAULT;
 
-/// An alert rule as stored in the directory. The encoding is frozen.
+/// An alert rule of the directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredRule", into = "StoredRule")]
 pub struct Rule {
-    /// The rule matches only tasks that have all of these labels. Also stores the [`RuleOption`]s, so read the labels
-    /// with `task_labels`.
+    /// The rule matches only tasks that have all of these labels.
     pub labels: BTreeMap<String, String>,
     /// If not empty, the rule matches only these tasks. The ids are sorted and have no namespace prefix.
     pub tasks: Vec<String>,
@@ -24,9 +27,15 @@ pub struct Rule {
     pub created_ms: u64,
     /// The revision of the directory in which the rule was last changed. The directory sets it.
     pub revision: u64,
+    /// Whether the rule reports the problems of the cluster. `None` leaves that to [`Self::covers_cluster`].
+    pub cluster: Option<bool>,
+    /// Whether the rule sends incidents instead of digests. `None` leaves that to the kind of each channel.
+    pub incidents: Option<bool>,
+    /// Whether the rule was written with a token that is confined to its namespace.
+    pub is_of_team: bool,
 }
 
-/// The conditions on which a rule alerts. Stored, so the encoding is frozen.
+/// The conditions on which a rule alerts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredConditions", into = "StoredConditions")]
 pub struct Conditions {
@@ -58,87 +67,16 @@ impl Conditions {
     }
 }
 
-/// The stored form of [`Conditions`]. The `u8` holds bit flags, of which the lowest is `skipped`.
-type StoredConditions = (Option<u32>, u8, Option<u64>, Option<u64>, Option<u64>);
-
-impl From<Conditions> for StoredConditions {
-    fn from(when: Conditions) -> Self {
-        let flags = u8::from(when.skipped)
-            | u8::from(when.lost) << 1
-            | u8::from(when.reports_overdue() != when.failed_after.is_some()) << 2
-            | u8::from(when.is_fallback) << 3;
-        (
-            when.failed_after,
-            flags,
-            when.late_ms,
-            when.running_longer_than_ms,
-            when.no_success_for_ms,
-        )
-    }
-}
-
-impl From<StoredConditions> for Conditions {
-    fn from((failed_after, flags, late_ms, running_longer_than_ms, no_success_for_ms): StoredConditions) -> Self {
-        Self {
-            failed_after,
-            skipped: flags & 1 != 0,
-            late_ms,
-            running_longer_than_ms,
-            no_success_for_ms,
-            lost: flags & 2 != 0,
-            overdue: (flags & 4 != 0).then_some(failed_after.is_none()),
-            is_fallback: flags & 8 != 0,
-        }
-    }
-}
-
-/// A setting that rules have gained after their encoding was frozen. Each is stored among the rule's labels, under a
-/// name that no task's label can have.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum RuleOption {
-    Cluster,
-    Incidents,
-    /// The rule was written with a token that is confined to its namespace.
-    OfTeam,
-}
-
-const OPTION_PREFIX: char = '=';
-
-impl RuleOption {
-    fn label(self) -> &'static str {
-        match self {
-            Self::Cluster => "=cluster",
-            Self::Incidents => "=incidents",
-            Self::OfTeam => "=team",
-        }
-    }
-}
-
 impl Rule {
-    /// The labels that a task must have.
-    pub(crate) fn task_labels(&self) -> impl Iterator<Item = (&String, &String)> {
-        self.labels.iter().filter(|(name, _)| !name.starts_with(OPTION_PREFIX))
-    }
-
-    pub fn option(&self, option: RuleOption) -> Option<bool> {
-        self.labels.get(option.label()).map(|value| value == "true")
-    }
-
-    pub fn set_option(&mut self, option: RuleOption, value: bool) {
-        self.labels.insert(option.label().to_owned(), value.to_string());
-    }
-
     /// Whether the rule matches every task of its namespace.
     pub fn matches_all(&self) -> bool {
-        self.tasks.is_empty() && self.task_labels().next().is_none()
+        self.tasks.is_empty() && self.labels.is_empty()
     }
 
     /// Whether the rule, which is in `namespace`, reports the problems of the cluster and its nodes.
     pub fn covers_cluster(&self, namespace: &str) -> bool {
         let is_general = namespace == DEFAULT && self.matches_all() && self.when.failed_after.is_some();
-        let is_operators = self.option(RuleOption::OfTeam).is_none();
-        self.option(RuleOption::Cluster).unwrap_or(is_general && is_operators)
+        self.cluster.unwrap_or(is_general && !self.is_of_team)
     }
 
     /// Whether a channel of this kind gets incidents from the rule, instead of digests of events.
@@ -146,8 +84,8 @@ impl Rule {
         match kind {
             // An alert about single events could never be resolved.
             ChannelKind::Pagerduty => true,
-            ChannelKind::Webhook => self.option(RuleOption::Incidents).unwrap_or(false),
-            _ => self.option(RuleOption::Incidents).unwrap_or(true),
+            ChannelKind::Webhook => self.incidents.unwrap_or(false),
+            _ => self.incidents.unwrap_or(true),
         }
     }
 
@@ -155,25 +93,6 @@ impl Rule {
     pub fn matches(&self, id: &str, labels: &[(String, String)]) -> bool {
         let has = |(name, value): (&String, &String)| labels.iter().any(|label| (&label.0, &label.1) == (name, value));
         let is_listed = || self.tasks.binary_search_by(|task| task.as_str().cmp(id)).is_ok();
-        self.task_labels().all(has) && (self.tasks.is_empty() || is_listed())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_bytes_of_a_fallback_rule_are_frozen() {
-        let when = Conditions {
-            failed_after: Some(1),
-            lost: true,
-            is_fallback: true,
-            ..Conditions::default()
-        };
-        let bytes = [1, 1, 10, 0, 0, 0];
-
-        assert_eq!(postcard::to_vec(&when).expect("it encodes"), bytes);
-        assert_eq!(postcard::from_bytes::<Conditions>(&bytes).ok(), Some(when));
+        self.labels.iter().all(has) && (self.tasks.is_empty() || is_listed())
     }
 }

@@ -102,7 +102,8 @@ impl GroupRule {
         tasks.sort_unstable();
 
         let label_hashes = rule
-            .task_labels()
+            .labels
+            .iter()
             .map(|(name, value)| secondary_index::label(name, value));
         Self {
             id: rule_id(key, rule),

@@ -124,7 +124,7 @@ impl<'a> Evidence<'a> {
 
     /// The command that retries all runs that the rule matches, if one command can select them.
     pub(super) fn retry_command(&self) -> Option<String> {
-        let labels: Vec<_> = self.rule.task_labels().collect();
+        let labels: Vec<_> = self.rule.labels.iter().collect();
         let is_plain = |text: &str| text.chars().all(|c| c.is_ascii_alphanumeric() || "._:/-".contains(c));
         let selector = match labels[..] {
             [] if self.rule.tasks.is_empty() => " --all".to_owned(),

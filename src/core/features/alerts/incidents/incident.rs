@@ -57,6 +57,11 @@ impl<'log> Incident<'log> {
         }
     }
 
+    /// Whether the chat has been told of a failure that still lasts.
+    pub(super) fn has_known_failure(&self, now_ms: u64) -> bool {
+        self.reported().any(|trouble| trouble.is_failing(now_ms))
+    }
+
     /// The causes of the failures that the chat has been told of, and that still last.
     pub(super) fn known_causes(&self, now_ms: u64) -> BTreeSet<String> {
         let failing = self.reported().filter(|trouble| trouble.is_failing(now_ms));

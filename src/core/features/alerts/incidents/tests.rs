@@ -6,7 +6,7 @@ use super::*;
 use crate::directory::Directory;
 use crate::features::alerts::channel::{ChannelKind, render, text_bytes_max};
 use crate::features::alerts::message::{AlertMessage, EventCount, EventKind};
-use crate::features::alerts::rule::{Rule, RuleOption};
+use crate::features::alerts::rule::Rule;
 use crate::features::alerts::rules::rule_id;
 use crate::features::alerts::successes::Successes;
 use crate::task::TaskView;
@@ -419,7 +419,7 @@ fn a_rule_gets_nothing_about_other_teams_or_other_tasks() {
     let channel = HealthFinding::new(FindingKind::Channel, Some("other"), "Channel c is failing");
 
     let mut chat = Chat::new();
-    chat.rule().set_option(RuleOption::OfTeam, true);
+    chat.rule().is_of_team = true;
     chat.pass(HOUR, &[foreign, unmatched, channel]);
     assert_eq!(chat.notices, []);
 }

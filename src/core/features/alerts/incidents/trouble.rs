@@ -1,11 +1,13 @@
 //! Tracks one subject: whether it is failing, and what the chat has been told about it.
 
 mod members;
+mod stored;
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
+use self::stored::StoredTrouble;
 use crate::features::alerts::incidents::observation::{Observation, Observations, URGENT_CAUSES};
 use crate::features::alerts::incidents::subject::Subject;
 use crate::features::alerts::message::EventKind;
@@ -23,19 +25,10 @@ pub(super) const NON_URGENT_DELAY_MS: u64 = 10 * MINUTE_MS;
 const ROLLING_RESTART_MS_MAX: u64 = HOUR_MS;
 /// Growth of unfinished work by this factor is news.
 const GROWTH_FACTOR: u64 = 10;
-const CAUSES_MAX: usize = 18;
+const CAUSES_MAX: usize = 16;
 
-// The frozen encoding has no field for these facts. Each is a *mark*: an entry of `Trouble::causes` with this prefix.
-/// The chat room that has heard of the trouble.
-const ROOM_MARK: &str = "=room ";
-/// The latest known target of a task.
-const TARGET_MARK: &str = "=target ";
-/// Present if the trouble's texts come from the operator's view of the cluster.
-const CLUSTER_MARK: &str = "=cluster";
-const MARKS: [&str; 3] = [ROOM_MARK, TARGET_MARK, CLUSTER_MARK];
-
-/// Stored, so the encoding is frozen.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredTrouble", into = "StoredTrouble")]
 pub(super) struct Trouble {
     pub(super) subject: Subject,
     /// The subject as people know it, such as the task's name.
@@ -56,7 +49,7 @@ pub(super) struct Trouble {
     pub(super) has_unreported_events: bool,
     /// The [`Observation::amount`] that the readers know of.
     pub(super) reported_severity: u64,
-    /// The [`Observation::causes`] since the subject began to fail, and the [`MARKS`].
+    /// The [`Observation::causes`] since the subject began to fail.
     pub(super) causes: BTreeSet<String>,
     /// For a health problem, the nodes that have been among [`Observation::absent_nodes`] ever since its wait began.
     /// Otherwise the tasks that the trouble stands for (`trouble/members.rs`).
@@ -65,6 +58,12 @@ pub(super) struct Trouble {
     pub(super) severity: u64,
     /// When the subject began to fail. `None` once a notice has said that it is no longer failing.
     pub(super) failing_since_ms: Option<u64>,
+    /// The chat room that has heard of the trouble: [`Observations::room`] in hexadecimal.
+    pub(super) room: Option<String>,
+    /// The latest known target of a task.
+    pub(super) last_target: Option<String>,
+    /// Whether the trouble's texts can name nodes or other namespaces, although its subject does not show that.
+    pub(super) is_only_for_operator: bool,
 }
 
 /// Variants are stored by position, so add new ones only at the end.
@@ -84,6 +83,8 @@ pub(super) struct ReviewContext<'a> {
     pub(super) known_outage: Option<&'a BTreeSet<String>>,
     /// The causes of the failures that the chat knows of.
     pub(super) known_causes: &'a BTreeSet<String>,
+    /// Whether the chat knows of any such failure, even of one without a cause.
+    pub(super) knows_of_failure: bool,
     pub(super) are_many_open: bool,
     pub(super) is_report_complete: bool,
     pub(super) last_notice_ms: u64,
@@ -96,7 +97,7 @@ impl ReviewContext<'_> {
     /// Whether a cause that is new to a trouble is sent at once.
     fn is_urgent(&self, cause: &str) -> bool {
         // Work passes through these while it catches up after a repair.
-        let is_progress = matches!(cause, "queued" | "running") && !self.known_causes.is_empty();
+        let is_progress = matches!(cause, "queued" | "running") && self.knows_of_failure;
         URGENT_CAUSES.contains(&cause) || !(is_progress || self.known_causes.contains(cause))
     }
 }
@@ -119,6 +120,9 @@ impl Trouble {
             members: BTreeMap::new(),
             severity: 0,
             failing_since_ms: None,
+            room: None,
+            last_target: None,
+            is_only_for_operator: false,
         }
     }
 
@@ -168,7 +172,7 @@ impl Trouble {
 
     /// Converts a trouble of release 0.5.0, which records no room, and has other values in the last two fields.
     pub(super) fn migrate(&mut self, observation: &Observation) {
-        if self.mark(ROOM_MARK).is_some() {
+        if self.room.is_some() {
             return;
         }
 
@@ -182,38 +186,20 @@ impl Trouble {
         }
     }
 
-    fn mark(&self, prefix: &str) -> Option<&str> {
-        self.causes.iter().find_map(|cause| cause.strip_prefix(prefix))
-    }
-
-    fn set_mark(&mut self, prefix: &str, value: &str) {
-        self.causes.retain(|cause| !cause.starts_with(prefix));
-        self.causes.insert(format!("{prefix}{value}"));
-    }
-
-    pub(super) fn last_target(&self) -> Option<&str> {
-        self.mark(TARGET_MARK)
-    }
-
-    /// Whether the trouble's texts can name nodes or other namespaces, although its subject does not show that.
-    pub(super) fn is_only_for_operator(&self) -> bool {
-        self.mark(CLUSTER_MARK).is_some()
-    }
-
-    /// Updates the [`MARKS`]. Another room has heard nothing yet, so an open trouble is news there.
-    pub(super) fn update_marks(&mut self, observations: &Observations, now_ms: u64) {
+    /// Records the room, and what the trouble's texts concern. Another room has heard nothing yet, so an open trouble is news there.
+    pub(super) fn update_audience(&mut self, observations: &Observations, now_ms: u64) {
         let room = format!("{:x}", observations.room);
-        if self.stage == Stage::ReportedOngoing && self.mark(ROOM_MARK).is_some_and(|known| known != room) {
+        if self.stage == Stage::ReportedOngoing && self.room.as_ref().is_some_and(|known| *known != room) {
             self.stage = Stage::New;
             self.reported_severity = 0;
             self.schedule_notice(now_ms);
         }
-        self.set_mark(ROOM_MARK, &room);
+        self.room = Some(room);
 
         match (&self.subject, &observations.of(&self.subject).target) {
-            (Subject::Task(_), Some(target)) => self.set_mark(TARGET_MARK, target),
+            (Subject::Task(_), Some(target)) => self.last_target = Some(target.clone()),
             (Subject::HealthProblem(_) | Subject::Others, _) if observations.covers_cluster => {
-                self.set_mark(CLUSTER_MARK, "");
+                self.is_only_for_operator = true;
             }
             _ => {}
         }
@@ -342,8 +328,7 @@ impl Trouble {
                 SETTLE_MS => 2 * SETTLE_MS,
                 _ => STABLE_MS,
             };
-            self.causes
-                .retain(|cause| MARKS.iter().any(|mark| cause.starts_with(mark)));
+            self.causes.clear();
             if self.is_health_problem() {
                 self.reported_severity = 0;
             }

@@ -227,7 +227,7 @@ fn outlasts_successes(start: TrackingOp, is_resolved: bool) -> bool {
             let key = task.id.key();
             let resolve = TrackingOp::Resolve {
                 key,
-                run: group.state_of(key).failed[0].run(),
+                run: group.state_of(key).failures.recent()[0].run(),
                 note: String::new(),
                 stamp: Stamp { request: 1, at_ms: 0 },
             };

@@ -226,7 +226,7 @@ fn a_rule_that_a_team_may_have_written_names_no_other_namespace() {
         chat.last()
     );
 
-    chat.rule().set_option(RuleOption::Cluster, true);
+    chat.rule().cluster = Some(true);
     chat.pass(1, &[teams_orders()]);
     assert!(chat.last().contains("shop in namespace team"), "{}", chat.last());
     assert!(!chat.is_last_notice_for_team);

@@ -206,7 +206,7 @@ fn a_dead_node_is_one_incident_whatever_follows_from_it() {
 fn a_rule_that_a_team_takes_over_repeats_nothing_about_nodes() {
     let mut chat = Chat::new();
     chat.pass(11, &[dead_node()]);
-    chat.rule().set_option(RuleOption::OfTeam, true);
+    chat.rule().is_of_team = true;
     chat.pass(10, &[orders(1)]);
 
     assert!(chat.is_last_notice_for_team);
