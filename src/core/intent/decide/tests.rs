@@ -65,14 +65,18 @@ fn decide<V: View>(request: &Request, view: &V, at: Moment) -> Decided<V> {
     decide_with(request, view, at, Sends::unknown(0))
 }
 
-/// The proposed operation. Checks that it can be applied to the state that was read.
+/// The proposed operation, without the record of its edit. Checks that it can be applied to the state that was read.
 fn proposed(stored: &Stored, intent: Intent) -> Op<'static> {
     let Ok(Decision::Propose(op, _)) = decided(stored, intent) else {
         panic!("nothing is proposed")
     };
     let mut batch = Batch::new(stored, GroupState::default());
     assert_eq!(batch.apply(&op), Ok(Reply::Done), "{op:?}");
-    op
+
+    match op {
+        Op::Recorded(_, _, edit) => *edit,
+        other => other,
+    }
 }
 
 fn is_done(stored: &Stored, intent: Intent) -> bool {

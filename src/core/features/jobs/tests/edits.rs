@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::intent::{Condition, Decision, Intent, Moment, Rejection, Request, Undecided, When};
+use crate::op::tracking::TrackingOp;
 use xcron_types::failures::OpenRuns;
 
 fn schedule(cron: &str) -> Intent {
@@ -31,9 +32,18 @@ impl Leader {
             Err(Undecided::Rejected(rejection)) => return Err(rejection),
             other => panic!("{other:?}"),
         };
+        if matches!(&op, Op::Tracking(op) if matches!(**op, TrackingOp::MarkSpent { .. })) {
+            // This precedes the edit, which the leader then decides again.
+            assert_eq!(self.apply(op), Reply::Changed);
+            return self.ask(request.intent);
+        }
+
         assert_eq!(self.apply(op.clone()), Reply::Done);
         self.task = self.group.task(self.key).expect("infallible").expect("it exists");
-        Ok(op)
+        match op {
+            Op::Recorded(_, _, edit) => Ok(*edit),
+            other => Ok(other),
+        }
     }
 
     pub(super) fn edit(&mut self, cron: &str) {
