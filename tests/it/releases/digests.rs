@@ -13,24 +13,16 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use serde_json::Value;
-use xcron_cluster::format1;
 use xcron_cluster::raft::records::AppliedPosition;
 use xcron_cluster::raft::recover;
-use xcron_core::backup::log::LogObject;
-use xcron_core::backup::{BackupPart, file};
-use xcron_runtime::clock::SystemClock;
-use xcron_runtime::disk::DiskOf;
-use xcron_server::config::Config;
-use xcron_server::node::Replaying;
 use xcron_storage::identity::DataDirectory;
-use xcron_storage::store::fjall_kv::{FjallKv, StoreMemory};
 use xcron_storage::store::overlay::Overlay;
-use xcron_storage::store::{GroupMeta, GroupStore, Kv, Snapshot};
-use xcron_storage::wal::{self, Wal};
+use xcron_storage::store::{GroupMeta, GroupStore, Snapshot};
+use xcron_storage::wal::Wal;
 use xcron_types::id::{GroupCount, GroupId};
 
-use super::fixture::{stored, text_of, unpack};
+use super::fixture::{stored, unpack};
+use super::offline::{ReplayedDirectory, base_of_backup, children, file_name, replay_onto_base};
 
 macro_rules! releases {
     ($($test:ident: $release:literal,)*) => {$(
@@ -49,6 +41,7 @@ releases! {
     the_logs_of_3fa4523_give_the_same_rows: "3fa4523",
     the_logs_of_4d078a7_give_the_same_rows: "4d078a7",
     the_logs_of_b9174d4_give_the_same_rows: "b9174d4",
+    the_logs_of_6b0957a_give_the_same_rows: "6b0957a",
 }
 
 async fn logs_give_the_same_rows(release: &str) {
@@ -87,17 +80,6 @@ async fn logs_give_the_same_rows(release: &str) {
     assert_eq!(saved.lines().count(), found.lines().count());
 }
 
-fn file_name(path: &Path) -> &str {
-    path.file_name().and_then(|name| name.to_str()).expect("a name")
-}
-
-fn children(folder: &Path) -> Vec<PathBuf> {
-    let entries = fs::read_dir(folder).expect("a folder");
-    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.expect("readable").path()).collect();
-    paths.sort();
-    paths
-}
-
 /// The data directories and continuous backups in `folder`, at any depth.
 fn folders_with_a_log(folder: &Path) -> Vec<PathBuf> {
     if folder.join("log").is_dir() {
@@ -109,31 +91,18 @@ fn folders_with_a_log(folder: &Path) -> Vec<PathBuf> {
 
 /// Replays each group's log onto its stored rows, as a start does, and also onto an empty store if the log is complete.
 async fn replay_directory(path: &Path) -> Vec<String> {
-    let data = Arc::new(DataDirectory::open(path).expect("a data directory"));
-    format1::migrate(data.clone(), DiskOf(path.to_owned()))
-        .await
-        .expect("it is whole");
-    let groups = data.stored().expect("readable").expect("an identity").groups;
-
-    let files = Arc::new(data.open_log().expect("a log"));
-    let clock = Arc::new(SystemClock::default());
-    let opened = wal::open(files, wal::Options::default(), clock, Arc::default(), Arc::default());
-    let (log, _idle_writer) = opened.expect("the log is whole");
-
-    let on_disk = FjallKv::open_sized(&data.state(), StoreMemory::of_cache(32 << 20), 64);
-    let on_disk: Arc<dyn Kv> = Arc::new(on_disk.expect("the store is whole"));
-    let replayed: Arc<dyn Kv> = Arc::new(Overlay::new(on_disk.clone()));
-    recover::replay(&log, &replayed, groups).expect("the logs apply");
+    let directory = ReplayedDirectory::open(path).await;
+    let groups = directory.groups;
 
     let mut lines = Vec::new();
     for group in groups.with_directory() {
-        let (_, before) = GroupStore::open(on_disk.clone(), groups, group).expect("a group");
-        let (store, after) = GroupStore::open(replayed.clone(), groups, group).expect("a group");
+        let (_, before) = GroupStore::open(directory.on_disk.clone(), groups, group).expect("a group");
+        let (store, after) = GroupStore::open(directory.replayed.clone(), groups, group).expect("a group");
         let count = applied_index(&after) - applied_index(&before);
         let digest = digest_of_rows(&store, &after);
         lines.push(format!("{}\tonto its rows\t{count}\t{digest:08x}", group.0));
 
-        let Some(entries) = complete_log(&log, group) else {
+        let Some(entries) = complete_log(&directory.log, group) else {
             continue;
         };
         // The rules can change in the middle of a batch, and a single entry's effect can be overwritten by the next.
@@ -185,29 +154,13 @@ fn digest_of_rows(store: &GroupStore, meta: &GroupMeta) -> u32 {
 
 /// Replays a continuous backup onto its base. Skips an encrypted one, whose restore other tests check.
 fn replay_backup(path: &Path) -> Vec<String> {
-    let read = |file: &Path| fs::read(file).expect("a file of the backup");
-    let manifest: Value = serde_json::from_slice(&read(&path.join("manifest.json"))).expect("JSON");
-    if !manifest["details"]["key"].is_null() {
+    let Some(base) = base_of_backup(path) else {
         return Vec::new();
-    }
-
-    let scratch = tempfile::tempdir().expect("a temporary directory");
-    let mut store = Replaying::begin(scratch.path(), &Config::default()).expect("an empty store");
-    let mut base_indexes = Vec::new();
-    for name in manifest["parts"].as_array().expect("a list") {
-        let bytes = file::decompress(&read(&path.join("parts").join(text_of(name)))).expect("it is whole");
-        let part = BackupPart::decode(&bytes).expect("a part");
-        base_indexes.push((part.head.group, part.head.log_index));
-        store.add(part).expect("the part fits");
-    }
+    };
+    let mut base_indexes: Vec<_> = base.iter().map(|part| (part.head.group, part.head.log_index)).collect();
     base_indexes.dedup();
 
-    for file in children(&path.join("log")) {
-        let object = LogObject::decode(&read(&file)).expect("a log object");
-        store.replay_with(&object.read, None).expect("the entries apply");
-    }
-
-    let parts: Vec<BackupPart> = store.parts().collect::<Result<_, _>>().expect("the rows are readable");
+    let parts = replay_onto_base(path, base);
     let mut lines = Vec::new();
     for (group, base_index) in base_indexes {
         let mut digest = crc32fast::Hasher::new();

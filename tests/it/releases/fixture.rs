@@ -249,7 +249,7 @@ fn normalize(saved: &mut Value, name: &str) {
         "--failed-retention-secs=316224000"
     ]);
     for answer in saved["answers"].as_object_mut().into_iter().flat_map(Map::values_mut) {
-        if let [_days, status, body] = answer.as_array().expect("a list").as_slice() {
+        if let Some([_days, status, body]) = answer.as_array().map(Vec::as_slice) {
             *answer = json!([status, body]);
         }
     }

@@ -18,8 +18,10 @@ use crate::harness::eventually;
 #[derive(Clone, Debug)]
 pub struct ReceivedRequest {
     pub path: String,
+    pub path_and_query: String,
     headers: HeaderMap,
     pub body: Value,
+    pub raw_body: Bytes,
 }
 
 impl ReceivedRequest {
@@ -44,16 +46,21 @@ pub struct Receiver {
 impl Receiver {
     /// Responds with 200 to every request.
     pub async fn start() -> Arc<Self> {
-        Self::listen(false).await
+        Self::start_on(RECEIVER).await
+    }
+
+    /// Like [`Self::start`], on another address.
+    pub async fn start_on(address: &str) -> Arc<Self> {
+        Self::listen(address, false).await
     }
 
     /// Responds with 500 on `/fail`, where it records each attempt, and with 202 on `/job`.
     pub async fn start_with_failures() -> Arc<Self> {
-        Self::listen(true).await
+        Self::listen(RECEIVER, true).await
     }
 
-    async fn listen(has_failures: bool) -> Arc<Self> {
-        let listener = TcpListener::bind(RECEIVER).await.expect("the test has its own network");
+    async fn listen(address: &str, has_failures: bool) -> Arc<Self> {
+        let listener = TcpListener::bind(address).await.expect("the test has its own network");
         let receiver = Arc::new(Self {
             has_failures,
             requests: Mutex::default(),
@@ -79,10 +86,13 @@ impl Receiver {
 
     /// The messages of the alert channel whose URL ends in `/notice/NAME`.
     pub fn notices(&self, name: &str) -> Vec<Value> {
-        let path = format!("/notice/{name}");
+        self.bodies_sent_to(&format!("/notice/{name}"))
+    }
+
+    pub fn bodies_sent_to(&self, path: &str) -> Vec<Value> {
         let requests = self.requests.lock();
-        let notices = requests.iter().filter(|request| request.path == path);
-        notices.map(|request| request.body.clone()).collect()
+        let to_path = requests.iter().filter(|request| request.path == path);
+        to_path.map(|request| request.body.clone()).collect()
     }
 }
 
@@ -92,8 +102,10 @@ impl Receive for Receiver {
         let body = body.collect().await.map_err(|_| "the body is cut off")?.to_bytes();
         let request = ReceivedRequest {
             path: head.uri.path().to_owned(),
+            path_and_query: head.uri.path_and_query().expect("a path").to_string(),
             headers: head.headers,
             body: serde_json::from_slice(&body).unwrap_or_default(),
+            raw_body: body,
         };
 
         let status = match request.path.as_str() {
