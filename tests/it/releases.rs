@@ -50,6 +50,7 @@ mod overdue;
 mod owed;
 mod paged;
 mod receiver;
+mod rows;
 mod timers;
 mod usage;
 mod worker;
