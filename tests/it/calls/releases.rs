@@ -36,10 +36,10 @@ async fn what_the_original_api_has_answered_is_still_answered() {
 }
 
 #[tokio::test]
-async fn what_b9174d4_has_answered_is_still_answered() {
+async fn what_6b0957a_has_answered_is_still_answered() {
     let lines = CHANGED.lines().filter(|line| !line.starts_with('#'));
     let changed = lines.map(|line| line.split('\t').nth(1).expect("a step"));
-    replay("b9174d4", include_str!("releases/b9174d4.ndjson"), changed.collect()).await;
+    replay("6b0957a", include_str!("releases/6b0957a.ndjson"), changed.collect()).await;
 }
 
 /// Exactly the steps in `changed` must get another answer.
