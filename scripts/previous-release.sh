@@ -2,7 +2,7 @@
 # Names and builds the release from which this version upgrades. scripts/full.sh and scripts/semver.sh source this file.
 
 # A hash, because tags do not reach every clone.
-previous_release=b9174d44
+previous_release=6b0957ab
 
 # Usage: build_previous_release PROGRAM CARGO_OPTION... Builds the release into the file PROGRAM, unless that exists.
 # It uses the checkout's target folder, which has the dependencies already, so the checkout's program must be built again afterwards.

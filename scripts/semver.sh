@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # Checks with cargo-semver-checks that `xcron-client` and `xcron-types` change their public API only as far as their version allows:
-# by Cargo's rules, 0.7.0 may break the API of 0.6.0, and 0.6.1 may not. Whatever the version, the Rust examples and the README of the
+# by Cargo's rules, 0.8.0 may break the API of 0.7.0, and 0.7.1 may not. Whatever the version, the Rust examples and the README of the
 # previous release must compile, which this script checks first.
 # Install that tool with `cargo install --locked cargo-semver-checks`. It must be new enough to read the output of your rustdoc.
 # Usage: scripts/semver.sh. Part of `scripts/full.sh`. Runs from any directory.

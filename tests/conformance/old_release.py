@@ -13,7 +13,7 @@ from matrix import TARGET
 from world import APP, APPS, STACK, Build
 
 TESTS = Path(__file__).parents[1]
-SDKS = TESTS / "releases/b9174d4/sdks.tar.gz"
+SDKS = TESTS / "releases/6b0957a/sdks.tar.gz"
 
 
 def build_old_release(folder: Path) -> Build:
@@ -50,7 +50,7 @@ def compile_go(folder: Path) -> None:
     module.write_text(module.read_text().replace("../../../../src/", "../../src/"))
 
     # With the flags of scripts/sdk-go.sh, the build cache already has the dependencies.
-    flags = ["-race", "-buildvcs=false", "-tags=previous_release,sqlite,nomsgpack"]
+    flags = ["-race", "-buildvcs=false", "-tags=sqlite,nomsgpack"]
     command = ["go", "build", *flags, "-o", f"{folder}/sdk-go/", f"./{Path(STACK.built).name}"]
     subprocess.run(command, cwd=module.parent, env=os.environ | {"GOWORK": "off"}, check=True)
 

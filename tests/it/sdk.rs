@@ -28,8 +28,8 @@ examples!(
     "../../../tests/it/sdk/examples.rs"
 );
 examples!(
-    examples_of_b9174d4,
-    "../releases/b9174d4/examples",
+    examples_of_6b0957a,
+    "../releases/6b0957a/examples",
     "../../../it/sdk/examples.rs"
 );
 

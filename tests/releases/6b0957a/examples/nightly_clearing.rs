@@ -7,12 +7,12 @@
 use futures_util::TryStreamExt;
 use xcron_client::types::events::{Event, EventsQuery};
 use xcron_client::types::task::Outcome;
-use xcron_client::types::v1::{Callback, RetryPreset, Schedule, TaskSpec};
+use xcron_client::types::v1::{Callback, Schedule, TaskSpec};
 use xcron_client::{BoxError, Client};
 
 pub async fn run(client: &Client, url: &str) -> Result<Outcome, BoxError> {
     let schedule = Schedule::cron("0 1 * * *").with_timezone("Asia/Shanghai");
-    let clearing = TaskSpec::new(schedule, Callback::new(url)).with_retry(RetryPreset::Persistent);
+    let clearing = TaskSpec::new(schedule, Callback::new(url));
 
     // A dry run validates the definition, and explains it.
     let explanation = client.tasks().put("clearing", &clearing).dry_run().await?;

@@ -9,7 +9,7 @@ use std::collections::HashMap;
 use std::time::Duration;
 
 use serde_json::json;
-use xcron_client::types::v1::{Callback, RetryPreset, Schedule, TaskSpec};
+use xcron_client::types::v1::{Callback, Schedule, TaskSpec};
 use xcron_client::{Client, Result};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,7 +27,7 @@ pub type Orders = HashMap<u32, State>;
 /// order, but never an order without a timer.
 pub async fn on_order(client: &Client, orders: &mut Orders, order: u32, url: &str) -> Result<()> {
     let callback = Callback::new(url).with_body(json!({ "order": order }));
-    let timeout = TaskSpec::new(Schedule::after(Duration::from_mins(30)), callback).with_retry(RetryPreset::Persistent);
+    let timeout = TaskSpec::new(Schedule::after(Duration::from_mins(30)), callback);
     // The task's id contains the order number, so a repeated call never creates a second task.
     client
         .tasks()

@@ -6,7 +6,7 @@
 
 use serde_json::json;
 use xcron_client::types::json::Timestamp;
-use xcron_client::types::v1::{Callback, RetryPreset, Schedule, TaskInfo, TaskSpec};
+use xcron_client::types::v1::{Callback, Schedule, TaskInfo, TaskSpec};
 use xcron_client::{BoxError, Client};
 
 /// A row of the shop's database, and the body of a callback.
@@ -33,7 +33,7 @@ pub async fn run(client: &Client, url: &str) -> Result<TaskInfo, BoxError> {
     // one.
     let id = format!("price-4711-{version}");
     let callback = Callback::new(url).with_body(json!({"sku": 4711, "price": 99, "sale": true, "version": version}));
-    let change = TaskSpec::new(schedule, callback).with_retry(RetryPreset::Persistent);
+    let change = TaskSpec::new(schedule, callback);
     client.tasks().put(&id, &change).await?;
 
     // Correct the price by reading the task, changing it and writing it back. If somebody else writes in between,
