@@ -2,7 +2,8 @@
 """Upgrades three nodes in turn, downgrades them, and upgrades them and the worker for good. Part of scripts/full.sh.
 
 All the while, the previous release's own SDKs place orders and jobs. While releases are mixed, a node of each is killed.
-Each order and job must be done once, and the replicas must be intact.
+Each order and job must be done once, and the replicas must be intact. After each restart, every node must accept
+the newest features of the previous release (features.py).
 
 Needs the tools that scripts/sdk-python.sh and scripts/sdk-typescript.sh install in the target folder.
 """
@@ -19,6 +20,7 @@ from pathlib import Path
 sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "scripts"))
 from benchmarks.node import ROOT
 from benchmarks.trial import Trial, call, free_address, until
+from features import Receiver, use_features
 
 TOOLS = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 PYTHON = TOOLS / "sdk-python/venv/bin/python"
@@ -52,12 +54,6 @@ def events(trial, kind):
 
 def has_tasks(trial, query):
     return bool(json.loads(call(trial.apis[0], f"/v1/tasks?{query}"))["tasks"])
-
-
-def audit_gaps(trial):
-    """Why nodes are missing from the first node's audit list."""
-    log = json.loads(call(trial.apis[0], "/v1/audit?page_size=1"))
-    return [missing["reason"] for missing in log.get("missing_nodes", [])]
 
 
 def replace(trial, process, program, *flags):
@@ -95,10 +91,12 @@ def roll(trial, released, program):
     worker = trial.spawn([released, "worker", "--config", "jobs.toml"])
     until((trial.folder / "events").exists, tries=600, what="the shops have started")
     carry_load(trial, shops, "previous release")
+    receiver = Receiver()
 
     def restart(index, stage, *command):
         trial.nodes[index] = replace(trial, trial.nodes[index], *command)
         carry_load(trial, shops, f"node {index + 1} {stage}")
+        use_features(trial.apis[:3], receiver)
 
     def kill(index):
         trial.nodes[index].close()
@@ -108,7 +106,6 @@ def roll(trial, released, program):
 
     # The two nodes that survive each kill have different releases.
     restart(0, "upgraded", program, ALLOW_DOWNGRADE)
-    until(lambda: audit_gaps(trial) == ["other_release"] * 2, tries=600, what="the audit list names the nodes that are not upgraded")
     kill(2)
     restart(1, "upgraded", program, ALLOW_DOWNGRADE)
     kill(0)
