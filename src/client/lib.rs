@@ -46,5 +46,5 @@ pub use xcron_types as types;
 
 /// Compiles the examples in the README that users last saw, to catch breaking changes.
 #[cfg(doctest)]
-#[doc = include_str!("../../tests/releases/b9174d4/examples/README.md")]
+#[doc = include_str!("../../tests/releases/6b0957a/examples/README.md")]
 struct PublishedReadme;
