@@ -8,7 +8,7 @@ mod callback;
 mod definition;
 mod detail;
 mod extract;
-pub(crate) mod failure_ranges;
+pub mod failure_ranges;
 mod failures;
 mod fire;
 mod fixing;
