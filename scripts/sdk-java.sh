@@ -2,7 +2,7 @@
 # Checks the Java SDK: Checkstyle, javac's lints and its tests. Then it tests the README's shop against the installed jars,
 # outside the checkout, builds the application of the conformance suite, and tests the shop of the previous release's README.
 # Usage: scripts/sdk-java.sh PROGRAM [SPRING_BOOT_VERSION]. Maven's repository is in the target folder.
-# With INSTALL_ONLY=1, it only downloads the packages.
+# With INSTALL_ONLY=1, it only downloads the packages. With BUILD_ONLY=1, it runs no tests, and stops after the application.
 set -euo pipefail
 XCRON_BIN=$(realpath -e "${1:?usage: scripts/sdk-java.sh PROGRAM [SPRING_BOOT_VERSION]}")
 export XCRON_BIN MAVEN_OPTS='-XX:TieredStopAtLevel=1 -XX:+UseSerialGC'
@@ -14,9 +14,9 @@ work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
 maven() {
-    timeout 600 mvn -B -ntp -Dmaven.repo.local="$tools/repository" -DargLine="$MAVEN_OPTS" "$@" >"$work/log" 2>&1 ||
+    timeout 600 mvn -B -ntp -Dmaven.repo.local="$tools/repository" -DargLine="$MAVEN_OPTS" ${BUILD_ONLY:+-DskipTests} "$@" >"$work/log" 2>&1 ||
         { grep -vP '^\tat ' "$work/log" | tail -80 && exit 1; }
-    [ -n "${INSTALL_ONLY:-}" ] || grep -a 'Tests run:.* in ' "$work/log"
+    [ -n "${INSTALL_ONLY:-}${BUILD_ONLY:-}" ] || grep -a 'Tests run:.* in ' "$work/log"
 }
 
 # Writes the examples of ../README.md into the current folder. Each example names its file in its first line.
@@ -44,6 +44,7 @@ write_examples
 rm -rf "$tools/conformance"
 maven test dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$tools/conformance"
 jar cf "$tools/conformance/app.jar" -C target/classes conformance
+[ -z "${BUILD_ONLY:-}" ] || exit 0
 
 # The examples of the previous release work with the SDK of that release, and compile and work with today's SDK.
 mkdir -p "$work/release/src/sdk/java/app"

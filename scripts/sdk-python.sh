@@ -2,6 +2,7 @@
 # Checks the Python SDK: lints, types, generated code, and the tests against a wheel installed outside the checkout.
 # Usage: scripts/sdk-python.sh [--renew] PROGRAM. The tools are installed from PyPI into the target folder.
 # With --renew, it only regenerates the types from the OpenAPI document of PROGRAM.
+# With INSTALL_ONLY it only installs the tools, and with BUILD_ONLY it stops after the package for the conformance suite.
 set -euo pipefail
 usage='usage: scripts/sdk-python.sh [--renew] PROGRAM'
 renew='' program=''
@@ -70,6 +71,8 @@ pip install --no-deps --no-index --no-compile --target "$work/site" "$work"/xcro
 # For the conformance suite.
 rm -rf "$tools/site"
 cp -R "$work/site" "$tools/site"
+[ -z "${BUILD_ONLY:-}" ] || exit 0
+
 cp -R tests examples README.md pyproject.toml ../../../doc/start/tutorial.md "$work"
 # Usage: run_tests NAME ARGUMENT... It replaces its shell.
 run_tests() {

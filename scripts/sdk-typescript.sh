@@ -3,6 +3,7 @@
 # Usage: scripts/sdk-typescript.sh [--renew] PROGRAM. With --renew, it only writes the generated types into the checkout.
 # The tools are installed from npm into the target folder, and the tarball is left there.
 # Of the recipes, only those for pg and Knex run here. scripts/sdk-typescript-stacks.sh runs the others.
+# With INSTALL_ONLY it only installs the tools, and with BUILD_ONLY it stops after the applications of the conformance suite.
 set -euo pipefail
 renew=false arguments=()
 for argument; do
@@ -55,7 +56,7 @@ rm -r examples
 node scripts/examples.js README.md tests/readme
 node scripts/examples.js README.md tests/stacks --recipes
 cp -R "$sdk"/../../../{tests/conformance/apps/typescript,tests/deployed/provider.mjs,scripts/benchmarks/clients/*.mjs,tests/upgrade/shop.mjs} .
-eslint --max-warnings 0 . &
+[ -n "${BUILD_ONLY:-}" ] || eslint --max-warnings 0 . &
 lint=$!
 # This runs tsc.
 npm pack --loglevel warn --pack-destination "$work" >"$work/pack" || { cat "$work/pack" && exit 1; }
@@ -70,6 +71,7 @@ cp -R typescript/*.cts tests/stacks/{serve.ts,pg,knex} "$tools/conformance"
     npm install --loglevel error --offline --no-audit --no-fund "$work"/xcron-*.tgz
     tsc --strict --skipLibCheck --module node16 --types node node.cts serve.ts {pg,knex}/orders.ts
 )
+[ -z "${BUILD_ONLY:-}" ] || exit 0
 
 # Enters a folder, and copies that installation of today's SDK into it.
 install_into() {
