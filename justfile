@@ -31,7 +31,7 @@ fix:
 renew:
     scripts/renew.sh
 
-# Before a commit: format, lints, unit tests and a few seeds
+# Before a commit: format, lints, the short unit tests and a few seeds
 quick:
     scripts/test.sh quick
 
@@ -39,6 +39,10 @@ quick:
 gate:
     XCRON_TEST_OPTIMIZE=1 scripts/test.sh
     scripts/check.sh
+
+# Run the named parts of scripts/check.sh, for example `just check lint releases`
+check *parts:
+    scripts/check.sh "$@"
 
 # Before a release: the gate and the long campaigns, which take hours; or only the named parts
 full *parts:

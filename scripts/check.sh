@@ -1,13 +1,20 @@
 #!/usr/bin/env bash
-# The checks that take long or need more than Rust: the long tests, the simulation, lints, dependencies, SDKs,
-# and the dashboard in a browser.
-# doc/design/contributing.md lists their tools. It never changes the working tree. Runs from any directory.
+# The parts of the gate that take long or need more than Rust: the long tests, the simulation, lints, dependencies, SDKs,
+# and the dashboard in a browser. scripts/README.md says what each part covers, and doc/design/contributing.md lists their tools.
+# Usage: scripts/check.sh [PART...]. Without an argument, it runs all parts. It never changes the working tree. Runs from any directory.
 # shellcheck disable=SC2329 # `step` and `in_background` call the functions.
 set -euo pipefail
-[ $# = 0 ] || { echo 'usage: scripts/check.sh' >&2 && exit 2; }
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
+
+PARTS=(lint unit long-unit simulation recovery releases long short-campaigns sdk-{python,typescript,java,go} dashboard mishaps conformance)
+
+[ $# -gt 0 ] || set -- "${PARTS[@]}"
+for part; do
+    [[ " ${PARTS[*]} " = *" $part "* ]] || { echo "usage: scripts/check.sh [PART...]. The parts are: ${PARTS[*]}" >&2 && exit 2; }
+done
+chosen=" $* "
+
 source scripts/dev-build.sh
-source scripts/long-tests.sh
 source scripts/steps.sh
 # scripts/full.sh runs more rounds.
 export XCRON_TEST_LINEAR_SECS=${XCRON_TEST_LINEAR_SECS:-12}
@@ -15,6 +22,31 @@ export XCRON_TEST_DAMAGE_TRIALS=${XCRON_TEST_DAMAGE_TRIALS:-1}
 CARGO_TARGET_DIR=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 export CARGO_TARGET_DIR
 program=$CARGO_TARGET_DIR/debug/xcron
+# The tools of the Python SDK include ruff and mypy.
+PATH=$PATH:$CARGO_TARGET_DIR/sdk-python/venv/bin
+
+# Usage: is_chosen PART... Whether any of these parts runs.
+is_chosen() {
+    local part
+    for part; do
+        [[ $chosen != *" $part "* ]] || return 0
+    done
+    return 1
+}
+
+# Usage: check 'PART[: DETAIL]' COMMAND... Runs the step if its part is chosen.
+check() {
+    if is_chosen "${1%%:*}"; then part_step "$@"; fi
+}
+
+# Usage: is_needed SCRIPT. Whether a chosen part uses what the script of an SDK or of the dashboard builds.
+is_needed() {
+    case $1 in
+    sdk-python) is_chosen "$1" conformance sdk-go ;;
+    sdk-*) is_chosen "$1" conformance ;;
+    *) is_chosen "$1" ;;
+    esac
+}
 
 dependencies() {
     command -v cargo-deny >/dev/null || { echo 'NOT RUN: cargo-deny is not installed' && return; }
@@ -42,49 +74,61 @@ lint() {
 simulation() {
     local sim=(nice -n 5 "$CARGO_TARGET_DIR/debug/xcron-sim")
     # Without reproducible runs, a seed is useless.
-    step 'simulation: two seeds, each twice' "${sim[@]}" --seeds 1..2 --twice
-    step 'simulation: scenarios' "${sim[@]}" --seeds 1..1 --scenario all
+    check 'simulation: two seeds, each twice' "${sim[@]}" --seeds 1..2 --twice
+    check 'simulation: scenarios' "${sim[@]}" --seeds 1..1 --scenario all
 }
 
 # These tests never wait either, so they get the time that the conformance suite leaves.
-run_long_unit_tests() {
+long_unit_tests() {
     renice -n 5 -p "$BASHPID" >/dev/null
-    step 'long unit tests' rust_tests 1 "${options[@]}" --exclude xcron-sim --lib -- "${long_unit_tests[@]}"
+    check long-unit profile_tests long-unit 1 "${options[@]}" --exclude xcron-sim --lib
 }
 
 options=(--locked --workspace --config scripts/fast-engine.toml)
 one_crate=(--locked --package xcron-features --config scripts/fast-engine.toml)
 
-# An install has a time limit, so the build only gets the CPU time that the installs leave. Each check reports a missing tool itself.
+# An install has a time limit, so the build only gets the CPU time that the installs leave. Each script reports a missing tool itself.
 required_step 'build: program' cargo build "${options[@]}" --bin xcron
-for check in sdk-python sdk-typescript sdk-java sdk-go dashboard; do
-    in_background step "$check: tools" env INSTALL_ONLY=1 "scripts/$check.sh" "$program"
+for script in sdk-python sdk-typescript sdk-java sdk-go dashboard; do
+    if is_needed "$script" || { [ "$script" = sdk-python ] && is_chosen lint; }; then
+        in_background step "tools: $script" env INSTALL_ONLY=1 "scripts/$script.sh" "$program"
+    fi
 done
-required_step 'build' nice -n 15 cargo build "${options[@]}" --all-targets
-step 'lint' lint
+if is_chosen lint unit long-unit; then
+    required_step 'build' nice -n 15 cargo build "${options[@]}" --all-targets
+elif is_chosen simulation recovery releases long short-campaigns conformance; then
+    required_step 'build' nice -n 15 cargo build "${options[@]}" --bin xcron-sim --test '*' --example conformance
+fi
+check 'lint: clippy' lint
 wait_for_all
 
 in_background simulation
-skipped=("${campaign_tests[@]}" "${sample_tests[@]}")
-step 'long integration tests' rust_tests 4 "${options[@]}" --test '*' -- "${long_process_tests[@]}" "${skipped[@]/#/--skip=}"
-step 'unit tests outside the core' rust_tests 4 "${options[@]}" --exclude xcron-sim "${core_crates[@]/#/--exclude=}" --lib -- \
-    "${long_unit_tests[@]/#/--skip=}"
-step 'short campaigns' rust_tests 2 "${options[@]}" --test '*' -- "${short_campaign_tests[@]}"
+for part in recovery releases long; do
+    check "$part" profile_tests "$part" 4 "${options[@]}" --test '*'
+done
+check 'unit: outside the core' profile_tests unit 4 "${options[@]}" --exclude xcron-sim "${core_crates[@]/#/--exclude=}" --lib
+check short-campaigns profile_tests short-campaigns 2 "${options[@]}" --test '*'
 
 # These often wait for elections, so they run side by side, and the other steps get the time that they leave.
-for check in sdk-python sdk-typescript sdk-java dashboard; do
-    in_background step "$check" "scripts/$check.sh" "$program"
+for script in sdk-python sdk-typescript sdk-java dashboard; do
+    if is_chosen "$script"; then
+        in_background check "$script" "scripts/$script.sh" "$program"
+    elif is_needed "$script"; then
+        in_background step "build: $script" env BUILD_ONLY=1 "scripts/$script.sh" "$program"
+    fi
 done
-in_background step 'sdk-go: build' env BUILD_ONLY=1 nice -n 5 scripts/sdk-go.sh "$program"
-in_background step 'mishaps' python3 -B tests/drill/mishaps.py "$program" quick
-step 'format' cargo fmt --all -- --check
-step 'scripts: lint' scripts/lint.sh
-step 'dependencies' dependencies
-step 'doctests' cargo test "${one_crate[@]}" --package xcron-client --doc
-step 'unit tests of the simulator' rust_tests 2 "${one_crate[@]}" --package xcron-sim --lib --bin mutants
+if is_needed sdk-go; then
+    in_background step 'build: sdk-go' env BUILD_ONLY=1 nice -n 5 scripts/sdk-go.sh "$program"
+fi
+in_background check mishaps python3 -B tests/drill/mishaps.py "$program" quick
+check 'lint: format' cargo fmt --all -- --check
+check 'lint: scripts' scripts/lint.sh
+check 'lint: dependencies' dependencies
+check 'unit: doctests' cargo test "${one_crate[@]}" --package xcron-client --doc
+check 'unit: the simulator' rust_tests 2 "${one_crate[@]}" --package xcron-sim --lib --bin mutants
 wait_for_all
 
-in_background step 'sdk-go' scripts/sdk-go.sh "$program"
-in_background run_long_unit_tests
-step 'conformance' scripts/conformance.sh "$program"
+in_background check sdk-go scripts/sdk-go.sh "$program"
+in_background long_unit_tests
+check conformance scripts/conformance.sh "$program"
 finish

@@ -34,7 +34,6 @@ chaos() {
 # Runs the steps of a part other than the gate, and exits with their result.
 run_steps() {
     source scripts/dev-build.sh
-    source scripts/long-tests.sh
     source scripts/previous-release.sh
     source scripts/steps.sh
     local options=(--locked --workspace --config scripts/fast-engine.toml) built
@@ -60,14 +59,15 @@ run_steps() {
         step 'macOS: type check' scripts/check-macos.sh
         ;;
     campaigns)
-        XCRON_TEST_STORE_STATUSES=2 step 'campaigns' rust_tests 2 "${options[@]}" --test it -- "${campaign_tests[@]}"
+        XCRON_TEST_STORE_STATUSES=2 step 'campaigns' profile_tests campaigns 2 "${options[@]}" --test '*'
+        step 'short campaigns, for longer' profile_tests short-campaigns 2 "${options[@]}" --test '*'
         step 'more rounds of kills and damage' rust_tests 4 "${options[@]}" --test it -- kill:: damage::
         XCRON_TEST_MACHINES=5 step 'five machines replaced in turn' rust_tests 4 "${options[@]}" --test it every_machine_is_replaced
         XCRON_TEST_TIMERS=1000000 step 'the forecast beside a million timers' rust_tests 1 "${options[@]}" --test it pages::forecast::
         if python3 -c 'import dateutil, tzdata' 2>/dev/null; then
             step 'intervals against dateutil' python3 -B tests/intervals.py "$built/xcron"
         else
-            echo 'NOT RUN: tests/intervals.py needs python-dateutil and tzdata'
+            echo 'NOT RUN: tests/intervals.py needs python-dateutil and tzdata' >>"$logs/output/notes"
         fi
         step 'simulation: seeds that once failed' "$built/xcron-sim" --regressions
         ;;

@@ -2,6 +2,7 @@
 # Runs, times and counts the steps of the test scripts, which source it. A step prints one line; its output is shown only if it fails.
 # A check that lacks a tool prints "NOT RUN: " and the reason. With REQUIRE_ALL_CHECKS=1 that is a failure, except for the advisories.
 
+source scripts/profiles.sh
 FAILURE_LINES_MAX=150
 
 # `cargo test` runs many clusters in one process, which needs more open files than the usual soft limit of 256 or 1,024.
@@ -11,7 +12,7 @@ fi
 
 logs=$(mktemp -d)
 mkdir "$logs"/{output,running}
-touch "$logs"/{passed,failed,output/notes}
+touch "$logs"/{passed,failed,parts,output/notes}
 background_jobs=()
 began=$SECONDS
 
@@ -58,6 +59,14 @@ step() {
     printf '%s%s  %-42s %5d s (CPU %d s)%s\n' "$clear_line" $result "$name" "$real" $((user + system)) "$tests"
 }
 
+# Usage: part_step 'PART[: DETAIL]' COMMAND... A step that counts towards a part, whose result and time `finish` prints.
+part_step() {
+    local started=$SECONDS result=passed
+    step "$@"
+    if grep -qxF "$1" "$logs/failed"; then result=FAILED; fi
+    echo "${1%%:*} $result $((SECONDS - started))" >>"$logs/parts"
+}
+
 # A step that all later ones depend on.
 required_step() {
     step "$@"
@@ -79,26 +88,33 @@ wait_for_all() {
     background_jobs=()
 }
 
+has_nextest() {
+    cargo nextest --version &>/dev/null
+}
+
 # Usage: rust_tests THREADS_PER_CORE CARGO_OPTION... [-- FILTER...]
 # Uses nextest if it is installed, because it ends a test that hangs. `cargo test` runs the same tests without a time limit.
 rust_tests() {
-    local threads=$(($(nproc) * $1)) argument arguments=()
+    local threads=$(($(nproc) * $1))
     shift
-    if ! cargo nextest --version &>/dev/null; then
+    if ! has_nextest; then
         RUST_TEST_THREADS=$threads cargo test --no-fail-fast "$@"
         return
     fi
 
-    # nextest accepts `--skip` only as a word of its own.
-    for argument; do
-        case $argument in
-        --skip=*) arguments+=(--skip "${argument#--skip=}") ;;
-        *) arguments+=("$argument") ;;
-        esac
-    done
-
     # By default, nextest hides the output of a passed test, which may say that a tool is missing.
-    cargo nextest run --no-fail-fast --success-output final --failure-output final --test-threads $threads "${arguments[@]}"
+    cargo nextest run --no-fail-fast --success-output final --failure-output final --test-threads $threads "$@"
+}
+
+# Usage: profile_tests PROFILE THREADS_PER_CORE CARGO_OPTION... Runs the tests of a profile in .config/nextest.toml.
+profile_tests() {
+    local profile=$1 filters
+    shift
+    if has_nextest; then
+        rust_tests "$@" --profile "$profile"
+    else
+        read_filters "$profile" && rust_tests "$@" -- "${filters[@]}"
+    fi
 }
 
 # Prints the end of each failed step's output, without the lines of passed tests and of compiled crates.
@@ -122,6 +138,20 @@ show_failures() {
     echo "The whole output of each step is in $logs/output."
 }
 
+# Prints each part's result, and the sum of its steps' times.
+show_parts() {
+    awk '!($1 in result) { order[++count] = $1 }
+        result[$1] != "FAILED" { result[$1] = $2 }
+        { seconds[$1] += $3 }
+        END {
+            if (count) print "== parts"
+            for (i = 1; i <= count; i++) {
+                part = order[i]
+                printf "%s  %-16s %2d min %2d s\n", result[part], part, seconds[part] / 60, seconds[part] % 60
+            }
+        }' "$logs/parts"
+}
+
 # Lists what has failed or not run, prints the closing line, and exits.
 finish() {
     local verdict=OK
@@ -135,6 +165,7 @@ finish() {
     cat "$logs"/output/* | grep -ao 'NOT RUN: .*' | sort | tee "$logs/not-run" || true
     if [ "${REQUIRE_ALL_CHECKS:-}" = 1 ] && grep -qv '^NOT RUN: the advisories ' "$logs/not-run"; then verdict=FAILED; fi
 
+    show_parts
     sed 's/^/FAILED: /' "$logs/failed"
     printf '%s: %d steps passed, %d failed; %d checks not run (%d s)\n' \
         $verdict "$(wc -l <"$logs/passed")" "$(wc -l <"$logs/failed")" "$(wc -l <"$logs/not-run")" $((SECONDS - began))

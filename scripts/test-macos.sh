@@ -11,7 +11,6 @@ if [ "$mode" = full ]; then
 fi
 source scripts/dev-build.sh
 source scripts/steps.sh
-source scripts/long-tests.sh
 
 linux_tests=()
 
@@ -27,7 +26,8 @@ leave_out() {
 
 # Tests that need namespaces or a preloaded library are not listed, because they report that themselves.
 leave_out 'the simulation, the lints, and the long tests of scripts/check.sh'
-leave_out 'tests of the worker and of systemd' worker:: clearing:: systemd_is_told
+leave_out 'tests of the worker and of systemd' worker:: systemd_is_told
+leave_out 'a test of scripts/check.sh' only_the_named_parts_of_the_gate_run
 leave_out 'tests of process metrics' metrics::process:: node::metrics::tests:: a_cluster_has_every_metric
 leave_out 'tests that need /proc or /dev/full' without_free_file_descriptors the_soft_limit_of_open_files \
     every_signal_has_a_defined_effect a_full_log_device requests_are_answered_by_threads
@@ -35,21 +35,21 @@ leave_out 'tests that need several loopback addresses' front::nginx:: neither_re
     of_several_addresses_only_the_allowed
 leave_out "tests of Linux's resolver and sockets" names::system:: datagrams_of_every_size_pass
 
-# Usage: tests TARGET FILTER... Runs the target's tests, except those that match a filter or need Linux.
+# Usage: tests TARGET [PROFILE]. Runs the target's tests, or those of them in the profile, except those that need Linux.
 # shellcheck disable=SC2329 # `step` calls it.
 tests() {
-    local target=$1
-    shift
-    local skipped=("${linux_tests[@]}" "$@")
-    cargo test --locked --workspace --exclude xcron-sim --no-fail-fast "$target" -- "${skipped[@]/#/--skip=}"
+    local filters=()
+    [ $# = 1 ] || read_filters "$2" || return
+    filters+=("${linux_tests[@]/#/--skip=}")
+    cargo test --locked --workspace --exclude xcron-sim --no-fail-fast "$1" -- "${filters[@]}"
 }
 
-step 'unit tests' tests --lib "${long_unit_tests[@]}"
+step 'unit tests' tests --lib unit
 if [ "$mode" = quick ]; then
     step 'format' cargo fmt --all -- --check
     step 'rules of the repository' tests --test=tidy
 else
-    step 'integration tests' tests '--test=*' "${campaign_tests[@]}" "${long_process_tests[@]}"
+    step 'integration tests' tests '--test=*' integration
     step 'doctests' tests --doc
 fi
 finish

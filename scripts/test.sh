@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Runs the core's unit tests, the tests with real processes and a seed of the simulation, except those in scripts/long-tests.sh. With
-# scripts/check.sh, it is the gate that a change must pass. It never changes the working tree; scripts/fix.sh does. Runs from any directory.
+# Runs the core's unit tests, the tests with real processes and a seed of the simulation, except the long ones. It is the first part
+# of the gate, and scripts/check.sh has the others. It never changes the working tree; scripts/fix.sh does. Runs from any directory.
 # It reuses the build of scripts/demo.sh. With XCRON_TEST_OPTIMIZE=1, it uses the optimised build of scripts/check.sh instead,
 # which saves time if you run both.
-#   scripts/test.sh quick   format, lints, unit tests and a few seeds: for each commit
+#   scripts/test.sh quick   format, lints, the short unit tests and a few seeds: for each commit
 #   scripts/test.sh full    all parts of scripts/full.sh: before a release
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -17,7 +17,6 @@ esac
 [ "$(uname -s)" != Darwin ] || exec scripts/test-macos.sh "$mode"
 [ "$mode" != full ] || exec scripts/full.sh
 source scripts/steps.sh
-source scripts/long-tests.sh
 
 sim=${CARGO_TARGET_DIR:-target}/debug/xcron-sim
 build=(--locked)
@@ -38,7 +37,8 @@ if [ "$mode" = quick ]; then
     step 'format' cargo fmt --all -- --check
     step 'scripts: lint' scripts/lint.sh
     required_step 'lint' cargo clippy --locked --workspace --all-targets --all-features -- -D warnings
-    step 'unit tests' rust_tests 1 --locked --workspace --lib --test tidy
+    step 'unit tests' profile_tests unit 1 --locked --workspace --lib
+    step 'rules of the repository' rust_tests 1 --locked --workspace --test tidy
     # For a few seeds, a build without optimisation is done much sooner.
     required_step 'simulation: build' cargo build --locked --workspace --bin xcron-sim
     step 'simulation: a few seeds' "$sim" --seeds 1..4
@@ -49,9 +49,8 @@ required_step 'build' cargo build "${options[@]}" --bin xcron-sim --test '*'
 
 # Most tests of whole nodes wait more than they work: several run on each core, and `compute` gets the time that they leave.
 in_background compute
-in_background step 'a cluster with kills, and past releases' rust_tests 1 "${options[@]}" --test it -- "${sample_tests[@]}"
-skipped=("${campaign_tests[@]}" "${long_process_tests[@]}")
-step 'integration tests' rust_tests 4 "${options[@]}" --test '*' -- "${skipped[@]/#/--skip=}"
+in_background step 'a cluster with kills, and past releases' profile_tests smoke 1 "${options[@]}" --test '*'
+step 'integration tests' profile_tests integration 4 "${options[@]}" --test '*'
 wait_for_all
-step 'unit tests' rust_tests 4 "${unit_options[@]}" -- "${long_unit_tests[@]/#/--skip=}"
+step 'unit tests' profile_tests unit 4 "${unit_options[@]}"
 finish

@@ -204,17 +204,21 @@ fn a_dead_reference_is_found() {
     }
 }
 
-#[test]
-fn files_have_no_circular_dependencies() {
-    let texts = texts(&["src", "sim"], "rs");
-    let mut found = Vec::new();
-    let crates = texts.iter().filter_map(|(path, _)| path.strip_suffix("lib.rs"));
-    for root in crates {
-        let texts = texts.iter().map(|(path, text)| (path.as_str(), text.as_str()));
-        let sources = Sources::new(root, texts);
-        found.extend(sources.circles().iter().map(|circle| circle.join("\n")));
+mod long {
+    use super::*;
+
+    #[test]
+    fn files_have_no_circular_dependencies() {
+        let texts = texts(&["src", "sim"], "rs");
+        let mut found = Vec::new();
+        let crates = texts.iter().filter_map(|(path, _)| path.strip_suffix("lib.rs"));
+        for root in crates {
+            let texts = texts.iter().map(|(path, text)| (path.as_str(), text.as_str()));
+            let sources = Sources::new(root, texts);
+            found.extend(sources.circles().iter().map(|circle| circle.join("\n")));
+        }
+        assert!(found.is_empty(), "\n{}\n", found.join("\n\n"));
     }
-    assert!(found.is_empty(), "\n{}\n", found.join("\n\n"));
 }
 
 #[test]

@@ -24,8 +24,6 @@ mod candidates;
 mod ring;
 mod settle;
 mod shares;
-#[cfg(test)]
-mod tests;
 mod zones;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -311,4 +309,9 @@ impl Nodes {
         }
         sum
     }
+}
+
+#[cfg(test)]
+mod tests {
+    mod long;
 }

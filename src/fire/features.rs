@@ -26,8 +26,8 @@
 //!   (untested).
 //! - Moving runs after a calendar's change: Calendars take turns, in bounded steps (`tests/it/calendars.rs`).
 //! - Timeouts of jobs: One timer for each running job (`src/server/node/tests/jobs.rs`).
-//! - Verification, trimming a full disk, the watchdog: No namespace can start them (`tests/it/cluster/verify.rs`,
-//!   `tests/it/disk.rs`, `tests/it/cluster/watchdog.rs`).
+//! - Verification, trimming a full disk, the watchdog: No namespace can start them (`tests/it/recovery/cluster/verify.rs`,
+//!   `tests/it/recovery/disk.rs`, `tests/it/recovery/cluster/watchdog.rs`).
 
 pub mod alerts;
 pub mod calendars;

@@ -4,10 +4,13 @@ mod clocks;
 mod dialect;
 mod foreign;
 mod laws;
-mod mixed;
 mod refusals;
 mod windows;
 mod words;
+
+mod long {
+    mod mixed;
+}
 
 use super::Cron;
 

@@ -22,7 +22,7 @@
 //! - A calendar's dry run: Examines 1,000 tasks, in the queue of schedule searches (`src/runtime/searches.rs`).
 //! - `callbacks:test`: A few slots for each namespace (`src/server/v1/test_call.rs`).
 //! - `channels/{name}/test`: Shares the bound of `callbacks:test`, and waits a second before it is refused
-//!   (`tests/it/channels.rs`).
+//!   (`tests/it/long/channels.rs`).
 //! - `runs`, `stats`: Reads only the namespace's rows, in at most 16 rounds of 32,768 for a page
 //!   (`src/cluster/router/runs/tests.rs`).
 //! - `audit`: Each node searches its memory for one page (`src/server/auth/audit/listed.rs`).

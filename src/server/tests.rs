@@ -48,7 +48,6 @@ mod answers;
 mod channels;
 mod cluster;
 mod codes;
-mod corpus;
 mod deliveries;
 mod doc;
 mod dry_run;
@@ -68,6 +67,10 @@ mod routes;
 mod runs;
 mod secrets;
 mod v1;
+
+mod long {
+    mod corpus;
+}
 
 /// 2026-03-01T00:00:00.500Z: half a second after a full second, so that rounding shows.
 pub(crate) const NOW_MS: u64 = 1_772_323_200_500;

@@ -242,36 +242,6 @@ async fn a_restore_into_other_groups_keeps_unsent_messages_and_holds_them_with_t
     assert_eq!(events(&sink, "/ok/chat", 2).await, ["failed old", "failed new"]);
 }
 
-/// A group checks 64 tasks in a step here, and reads 64 mailboxes at once.
-#[tokio::test(flavor = "multi_thread")]
-async fn every_stuck_run_is_counted_once_for_every_rule_and_channel_beyond_one_step() {
-    let (sink, place) = (Sink::start().await, Place::new());
-    let node = place.node().set("groups", 64).start().await;
-    let client = &mut node.client();
-    let names: Vec<String> = (0..24).map(|number| format!("c{number}")).collect();
-    for name in &names {
-        channel(client, name, &sink.url(&format!("/ok/{name}"))).await;
-    }
-    for (number, channels) in names.chunks(8).cycle().take(9).enumerate() {
-        let rule = json!({"match": {"tasks": ["t0"]}, "channels": channels, "when": {"late": "1s"}});
-        put(client, &format!("/v1/alerts/r{number}"), rule).await;
-    }
-    channel(client, "all", &sink.url("/ok/all")).await;
-    put(
-        client,
-        "/v1/alerts/all",
-        json!({"channels": ["all"], "when": {"late": "1s"}, "digest": "1s"}),
-    )
-    .await;
-    call(client, Method::POST, "/v1/flows/held/pause", json!({})).await;
-    let task = |number| json!({"id": format!("t{number}"), "schedule": {"after": "1s"}, "flow": "held", "callback": {"url": sink.url("/ok/t")}});
-    call(client, Method::POST, "/v1/tasks:batch", (0..5_000).map(task).collect()).await;
-    assert_eq!(total(&sink, "/ok/all", "late", 5_000).await, 5_000);
-    for name in &names {
-        assert_eq!(events(&sink, &format!("/ok/{name}"), 3).await, ["late t0"; 3]);
-    }
-}
-
 /// Accepts connections until it is dropped, and responds to each request with the status of the moment.
 async fn receiver(status: Arc<AtomicU16>) -> (String, tokio::task::JoinSet<()>) {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -344,31 +314,6 @@ async fn each_time_based_condition_is_reported_once_and_recovers() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_failure_is_lost_or_counted_twice_while_each_node_is_killed() {
-    let sink = Sink::start().await;
-    let mut cluster = Cluster::start(3).await;
-    alert_on_failures(&mut cluster.client(0), &sink.url("/ok/chat")).await;
-    for index in 0..3 {
-        let client = &mut cluster.client(index);
-        for number in 0..40 {
-            let id = format!("t{index}-{number}");
-            let task = json!({"schedule": {"after": "1ms"}, "callback": {"url": sink.url("/fail/t")}, "retry": {"max_attempts": 1}});
-            eventually("the task is created", async || {
-                let reply = client
-                    .request(Method::PUT, &format!("/v1/tasks/{id}"), task.to_string())
-                    .await;
-                reply.ok().filter(|reply| reply.status.is_success())
-            })
-            .await;
-        }
-        cluster.kill(index);
-        total(&sink, "/ok/chat", "failed", 40 * (index as u64 + 1)).await;
-        cluster.restart(index).await;
-    }
-    assert_eq!(total(&sink, "/ok/chat", "failed", 120).await, 120);
-}
-
-#[tokio::test(flavor = "multi_thread")]
 async fn a_read_token_does_not_see_what_a_channel_has_replied() {
     let (sink, place) = (Sink::start().await, Place::new());
     let node = place.node().start().await;
@@ -396,43 +341,102 @@ async fn a_read_token_does_not_see_what_a_channel_has_replied() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_late_run_is_told_before_the_backlog_of_another_namespace_is_through() {
-    let (sink, place) = (Sink::start().await, Place::new());
-    let node = place.node().set("groups", 1).start().await;
-    let client = &mut node.client();
-    let task = json!({"schedule": {"after": "2s"}, "flow": "held", "callback": {"url": sink.url("/ok/")}});
-    let rule = |tasks: &[&str]| json!({"channels": ["chat"], "when": {"late": "1s"}, "digest": "1s", "match": {"tasks": tasks}});
-    for (name, batches, size) in [("a", 24, 1_000), ("b", 1, 1)] {
-        call(
+mod long {
+    use super::*;
+
+    /// A group checks 64 tasks in a step here, and reads 64 mailboxes at once.
+    #[tokio::test(flavor = "multi_thread")]
+    async fn every_stuck_run_is_counted_once_for_every_rule_and_channel_beyond_one_step() {
+        let (sink, place) = (Sink::start().await, Place::new());
+        let node = place.node().set("groups", 64).start().await;
+        let client = &mut node.client();
+        let names: Vec<String> = (0..24).map(|number| format!("c{number}")).collect();
+        for name in &names {
+            channel(client, name, &sink.url(&format!("/ok/{name}"))).await;
+        }
+        for (number, channels) in names.chunks(8).cycle().take(9).enumerate() {
+            let rule = json!({"match": {"tasks": ["t0"]}, "channels": channels, "when": {"late": "1s"}});
+            put(client, &format!("/v1/alerts/r{number}"), rule).await;
+        }
+        channel(client, "all", &sink.url("/ok/all")).await;
+        put(
             client,
-            Method::POST,
-            &format!("/v1/flows/held/pause?namespace={name}"),
-            json!({}),
+            "/v1/alerts/all",
+            json!({"channels": ["all"], "when": {"late": "1s"}, "digest": "1s"}),
         )
         .await;
-        channel(
-            client,
-            &format!("chat?namespace={name}"),
-            &sink.url(&format!("/ok/{name}")),
-        )
-        .await;
-        for _ in 0..batches {
+        call(client, Method::POST, "/v1/flows/held/pause", json!({})).await;
+        let task = |number| json!({"id": format!("t{number}"), "schedule": {"after": "1s"}, "flow": "held", "callback": {"url": sink.url("/ok/t")}});
+        call(client, Method::POST, "/v1/tasks:batch", (0..5_000).map(task).collect()).await;
+        assert_eq!(total(&sink, "/ok/all", "late", 5_000).await, 5_000);
+        for name in &names {
+            assert_eq!(events(&sink, &format!("/ok/{name}"), 3).await, ["late t0"; 3]);
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn no_failure_is_lost_or_counted_twice_while_each_node_is_killed() {
+        let sink = Sink::start().await;
+        let mut cluster = Cluster::start(3).await;
+        alert_on_failures(&mut cluster.client(0), &sink.url("/ok/chat")).await;
+        for index in 0..3 {
+            let client = &mut cluster.client(index);
+            for number in 0..40 {
+                let id = format!("t{index}-{number}");
+                let task = json!({"schedule": {"after": "1ms"}, "callback": {"url": sink.url("/fail/t")}, "retry": {"max_attempts": 1}});
+                eventually("the task is created", async || {
+                    let reply = client
+                        .request(Method::PUT, &format!("/v1/tasks/{id}"), task.to_string())
+                        .await;
+                    reply.ok().filter(|reply| reply.status.is_success())
+                })
+                .await;
+            }
+            cluster.kill(index);
+            total(&sink, "/ok/chat", "failed", 40 * (index as u64 + 1)).await;
+            cluster.restart(index).await;
+        }
+        assert_eq!(total(&sink, "/ok/chat", "failed", 120).await, 120);
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_late_run_is_told_before_the_backlog_of_another_namespace_is_through() {
+        let (sink, place) = (Sink::start().await, Place::new());
+        let node = place.node().set("groups", 1).start().await;
+        let client = &mut node.client();
+        let task = json!({"schedule": {"after": "2s"}, "flow": "held", "callback": {"url": sink.url("/ok/")}});
+        let rule = |tasks: &[&str]| json!({"channels": ["chat"], "when": {"late": "1s"}, "digest": "1s", "match": {"tasks": tasks}});
+        for (name, batches, size) in [("a", 24, 1_000), ("b", 1, 1)] {
             call(
                 client,
                 Method::POST,
-                &format!("/v1/tasks:batch?namespace={name}"),
-                json!(vec![&task; size]),
+                &format!("/v1/flows/held/pause?namespace={name}"),
+                json!({}),
             )
             .await;
+            channel(
+                client,
+                &format!("chat?namespace={name}"),
+                &sink.url(&format!("/ok/{name}")),
+            )
+            .await;
+            for _ in 0..batches {
+                call(
+                    client,
+                    Method::POST,
+                    &format!("/v1/tasks:batch?namespace={name}"),
+                    json!(vec![&task; size]),
+                )
+                .await;
+            }
+            put(client, &format!("/v1/tasks/last?namespace={name}"), task.clone()).await;
         }
-        put(client, &format!("/v1/tasks/last?namespace={name}"), task.clone()).await;
+        tokio::time::sleep(Duration::from_secs(3)).await;
+        for name in ["b", "a"] {
+            put(client, &format!("/v1/alerts/late?namespace={name}"), rule(&["last"])).await;
+        }
+        events(&sink, "/ok/b", 1).await;
+        assert_eq!(messages(&sink, "/ok/a").len(), 0);
+        assert_eq!(events(&sink, "/ok/a", 1).await, ["late last"]);
     }
-    tokio::time::sleep(Duration::from_secs(3)).await;
-    for name in ["b", "a"] {
-        put(client, &format!("/v1/alerts/late?namespace={name}"), rule(&["last"])).await;
-    }
-    events(&sink, "/ok/b", 1).await;
-    assert_eq!(messages(&sink, "/ok/a").len(), 0);
-    assert_eq!(events(&sink, "/ok/a", 1).await, ["late last"]);
 }

@@ -16,11 +16,7 @@ use crate::harness::node::Place;
 use crate::harness::random;
 use crate::test_clock::start;
 
-mod ageing;
 mod fixed_delay;
-mod later_fields;
-mod periods;
-mod plans;
 
 const CLEARING: &str = "
 calendars:
@@ -354,13 +350,22 @@ fn twins(random: &mut StdRng) -> [String; 2] {
     files.map(|tasks| json!({"calendars": [{"name": "cn"}], "tasks": tasks}).to_string())
 }
 
-#[test]
-fn a_second_apply_plans_nothing_in_any_spelling_and_neither_does_an_export() {
-    let (setup, mut random) = (Setup::new(), random(40));
-    for [first, second] in [twins(&mut random), twins(&mut random)] {
-        setup.ends("apply --yes --owner shop", &first, 0, "applied");
-        for text in [first, second, setup.types("export --as yaml", 0, "")] {
-            setup.ends("plan --exit-code --prune --owner shop", &text, 0, "unchanged: 201");
+mod long {
+    mod ageing;
+    mod later_fields;
+    mod periods;
+    mod plans;
+
+    use super::*;
+
+    #[test]
+    fn a_second_apply_plans_nothing_in_any_spelling_and_neither_does_an_export() {
+        let (setup, mut random) = (Setup::new(), random(40));
+        for [first, second] in [twins(&mut random), twins(&mut random)] {
+            setup.ends("apply --yes --owner shop", &first, 0, "applied");
+            for text in [first, second, setup.types("export --as yaml", 0, "")] {
+                setup.ends("plan --exit-code --prune --owner shop", &text, 0, "unchanged: 201");
+            }
         }
     }
 }

@@ -52,20 +52,24 @@ impl Api {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn every_node_takes_the_calls_on_fires() {
-    let sink = Sink::start().await;
-    let api = Api {
-        cluster: Cluster::start(3).await,
-        calls: Cell::new(0),
-    };
-    failed_fires(&api, &sink).await;
-    the_past_and_the_next_due(&api, &sink).await;
-    many_at_once(&api, &sink).await;
-    plans(&api, &sink).await;
-    results_and_flows(&api, &sink).await;
-    a_repeated_create_and_its_event(&api, &sink).await;
-    api.cluster.terminate().await;
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn every_node_takes_the_calls_on_fires() {
+        let sink = Sink::start().await;
+        let api = Api {
+            cluster: Cluster::start(3).await,
+            calls: Cell::new(0),
+        };
+        failed_fires(&api, &sink).await;
+        the_past_and_the_next_due(&api, &sink).await;
+        many_at_once(&api, &sink).await;
+        plans(&api, &sink).await;
+        results_and_flows(&api, &sink).await;
+        a_repeated_create_and_its_event(&api, &sink).await;
+        api.cluster.terminate().await;
+    }
 }
 
 /// `GET /v1/fires`, `POST /v1/fires:redrive`, `/fires` and `/explain`.

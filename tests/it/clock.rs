@@ -126,41 +126,45 @@ async fn a_clock_jump_of_a_single_node_fires_nothing_early() {
     assert_eq!(sink.count(), 2, "once each");
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn due_times_from_a_wrong_clock_are_corrected() {
-    let (place, sink) = (Place::new(), Sink::start().await);
-    let test = "due_times_from_a_wrong_clock_are_corrected";
-    let Some(clock) = WrongClock::new(&place, test) else {
-        return;
-    };
-    clock.set(40 * DAY_SECS);
-    let node = clock.before(place.node()).start().await;
-    let (address, mut client) = (node.address(), node.client());
-    becomes_ready(&mut client).await;
-    for n in 0..200 {
-        let task = periodic(&format!("daily{n}"), "0 3 * * *", &sink.url("/ok"), "{}");
-        client.create(task).await.done();
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn due_times_from_a_wrong_clock_are_corrected() {
+        let (place, sink) = (Place::new(), Sink::start().await);
+        let test = "due_times_from_a_wrong_clock_are_corrected";
+        let Some(clock) = WrongClock::new(&place, test) else {
+            return;
+        };
+        clock.set(40 * DAY_SECS);
+        let node = clock.before(place.node()).start().await;
+        let (address, mut client) = (node.address(), node.client());
+        becomes_ready(&mut client).await;
+        for n in 0..200 {
+            let task = periodic(&format!("daily{n}"), "0 3 * * *", &sink.url("/ok"), "{}");
+            client.create(task).await.done();
+        }
+        assert!(next_due_days(&mut client, "daily0").await >= 39);
+        assert!(node.terminate().await.status.success());
+        // The clock was corrected while the node was down. For the node this is a jump back.
+        clock.set(0);
+        // A node prints its address only when it is ready, so this one gets a fixed address.
+        let node = clock.before(place.node()).listen(address).spawn();
+        let mut client = Client::new(address);
+        is_held(&mut client).await;
+        assert_eq!(accept(&mut client).await, StatusCode::OK);
+        becomes_ready(&mut client).await;
+        eventually("all dues to be corrected", async || {
+            (client.count("xcron_dues_corrected_total").await == 200).then_some(())
+        })
+        .await;
+        for n in [0, 77, 199] {
+            let days = next_due_days(&mut client, &format!("daily{n}")).await;
+            assert!((0..=1).contains(&days), "{days} days");
+        }
+        assert_eq!(sink.count(), 0);
+        assert!(node.terminate().await.status.success());
     }
-    assert!(next_due_days(&mut client, "daily0").await >= 39);
-    assert!(node.terminate().await.status.success());
-    // The clock was corrected while the node was down. For the node this is a jump back.
-    clock.set(0);
-    // A node prints its address only when it is ready, so this one gets a fixed address.
-    let node = clock.before(place.node()).listen(address).spawn();
-    let mut client = Client::new(address);
-    is_held(&mut client).await;
-    assert_eq!(accept(&mut client).await, StatusCode::OK);
-    becomes_ready(&mut client).await;
-    eventually("all dues to be corrected", async || {
-        (client.count("xcron_dues_corrected_total").await == 200).then_some(())
-    })
-    .await;
-    for n in [0, 77, 199] {
-        let days = next_due_days(&mut client, &format!("daily{n}")).await;
-        assert!((0..=1).contains(&days), "{days} days");
-    }
-    assert_eq!(sink.count(), 0);
-    assert!(node.terminate().await.status.success());
 }
 
 /// Days until the next due time of a task, by the machine's clock.

@@ -3,7 +3,6 @@
 mod advice;
 mod fixed_delay;
 mod fixture;
-mod logs;
 mod notes;
 mod output_rule;
 mod relative_times;
@@ -58,36 +57,42 @@ fn told(output: &Output) -> (i32, String, String) {
     (code, text(&output.stdout), text(&output.stderr))
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn commands_have_forms_exit_codes_and_profiles() {
-    let place = Place::new();
-    let cluster = Cluster::start(3).await;
-    let mut user = User {
-        home: place.path("home"),
-        variables: Vec::new(),
-    };
-    let address = cluster.apis()[0].to_string();
-    profiles(&user, &address);
-    forms(&user);
-    endings(&user);
-    requests(&user);
-    stories::all(&cluster, &user).await;
-    crontab(&user, &place);
-    paused_import(&user, &place);
-    assert_eq!(user.types("task delete clearing").1, "deleted clearing\n");
-    // The environment goes before the profile in use, and a flag before both.
-    user.variables.push(("XCRON_API", "127.0.0.1:1".to_owned()));
-    let (code, _, error) = user.types("task list");
-    assert!(
-        code == 5 && error.contains("next: is a node running there?"),
-        "{code} {error}"
-    );
-    assert_eq!(
-        user.types("cluster replicas default --profile here -o id").1,
-        "default\n"
-    );
-    assert_eq!(user.types(&format!("task show clearing --api {address}")).0, 3);
-    cluster.terminate().await;
+mod long {
+    mod logs;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn commands_have_forms_exit_codes_and_profiles() {
+        let place = Place::new();
+        let cluster = Cluster::start(3).await;
+        let mut user = User {
+            home: place.path("home"),
+            variables: Vec::new(),
+        };
+        let address = cluster.apis()[0].to_string();
+        profiles(&user, &address);
+        forms(&user);
+        endings(&user);
+        requests(&user);
+        stories::all(&cluster, &user).await;
+        crontab(&user, &place);
+        paused_import(&user, &place);
+        assert_eq!(user.types("task delete clearing").1, "deleted clearing\n");
+        // The environment goes before the profile in use, and a flag before both.
+        user.variables.push(("XCRON_API", "127.0.0.1:1".to_owned()));
+        let (code, _, error) = user.types("task list");
+        assert!(
+            code == 5 && error.contains("next: is a node running there?"),
+            "{code} {error}"
+        );
+        assert_eq!(
+            user.types("cluster replicas default --profile here -o id").1,
+            "default\n"
+        );
+        assert_eq!(user.types(&format!("task show clearing --api {address}")).0, 3);
+        cluster.terminate().await;
+    }
 }
 
 /// The production guide sets `XCRON_API` to all nodes, for the SDKs.

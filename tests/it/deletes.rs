@@ -14,7 +14,10 @@ use crate::harness::node::{Node, Place};
 use crate::harness::sink::Sink;
 
 mod reused;
-mod undo;
+
+mod long {
+    mod undo;
+}
 
 struct Fixture {
     node: Node,

@@ -12,14 +12,17 @@ use crate::harness::command::xcron;
 use crate::harness::sink::Sink;
 use crate::test_clock::{client_of, start};
 
-mod bulk;
-mod every_state;
 mod mistakes;
 mod random_edits;
 mod resources;
-mod revisions;
-mod run_body;
 mod tasks;
+
+mod long {
+    mod bulk;
+    mod every_state;
+    mod revisions;
+    mod run_body;
+}
 
 struct Shop {
     node: TestNode,

@@ -60,66 +60,70 @@ async fn every_node_shows_what_the_flows_do(clients: &mut [Client]) {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_limits_of_a_flow_hold_in_the_whole_cluster() {
-    let sink = Sink::start().await;
-    let cluster = Cluster::start(3).await;
-    let mut client = cluster.client(0);
-    let paused = call(
-        &mut client,
-        Method::POST,
-        "/v1/flows/paused/pause",
-        json!({"note": "repair"}),
-    )
-    .await;
-    assert_eq!(paused["paused"]["note"], "repair");
-    let one = json!({"concurrency": 1});
-    assert_eq!(
-        call(&mut client, Method::PUT, "/v1/flows/single", one).await["concurrency"],
-        1
-    );
-    for index in 0..3 {
-        eventually("every node knows the limits", async || {
-            let known = call(&mut cluster.client(index), Method::GET, "/v1/flows", json!({})).await;
-            (known["flows"].as_array().map(Vec::len) == Some(2)).then_some(())
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_limits_of_a_flow_hold_in_the_whole_cluster() {
+        let sink = Sink::start().await;
+        let cluster = Cluster::start(3).await;
+        let mut client = cluster.client(0);
+        let paused = call(
+            &mut client,
+            Method::POST,
+            "/v1/flows/paused/pause",
+            json!({"note": "repair"}),
+        )
+        .await;
+        assert_eq!(paused["paused"]["note"], "repair");
+        let one = json!({"concurrency": 1});
+        assert_eq!(
+            call(&mut client, Method::PUT, "/v1/flows/single", one).await["concurrency"],
+            1
+        );
+        for index in 0..3 {
+            eventually("every node knows the limits", async || {
+                let known = call(&mut cluster.client(index), Method::GET, "/v1/flows", json!({})).await;
+                (known["flows"].as_array().map(Vec::len) == Some(2)).then_some(())
+            })
+            .await;
+        }
+
+        // One callback hangs: no other of its flow begins, on any node.
+        let mut clients: Vec<Client> = (0..3).map(|index| cluster.client(index)).collect();
+        create(&mut clients, "single", &sink.url("/hang/x")).await;
+        create(&mut clients, "paused", &sink.url("/ok/x")).await;
+        create(&mut clients, "free", &sink.url("/ok/x")).await;
+        eventually("those without limits arrive", async || {
+            (arrived(&sink, "free") == TASKS).then_some(())
         })
         .await;
+        eventually("the first of its flow arrives", async || {
+            (arrived(&sink, "single") > 0).then_some(())
+        })
+        .await;
+        assert_eq!((arrived(&sink, "single"), arrived(&sink, "paused")), (1, 0));
+        let explained = call(&mut client, Method::GET, "/v1/tasks/paused-1/explain", json!({})).await;
+        assert!(explained.to_string().contains("paused since"), "{explained}");
+
+        every_node_shows_what_the_flows_do(&mut clients).await;
+
+        sink.release();
+        call(&mut client, Method::POST, "/v1/flows/paused/resume", json!({})).await;
+        eventually("the rest arrives", async || {
+            (arrived(&sink, "single") == TASKS && arrived(&sink, "paused") == TASKS).then_some(())
+        })
+        .await;
+        let (status, wrong) = {
+            let reply = client
+                .request(Method::PUT, "/v1/flows/x", r#"{"rate":"fast"}"#)
+                .await
+                .expect("it answers");
+            (reply.status, reply.text())
+        };
+        assert!(status == StatusCode::BAD_REQUEST && wrong.contains("100/s"), "{wrong}");
+        cluster.terminate().await;
     }
-
-    // One callback hangs: no other of its flow begins, on any node.
-    let mut clients: Vec<Client> = (0..3).map(|index| cluster.client(index)).collect();
-    create(&mut clients, "single", &sink.url("/hang/x")).await;
-    create(&mut clients, "paused", &sink.url("/ok/x")).await;
-    create(&mut clients, "free", &sink.url("/ok/x")).await;
-    eventually("those without limits arrive", async || {
-        (arrived(&sink, "free") == TASKS).then_some(())
-    })
-    .await;
-    eventually("the first of its flow arrives", async || {
-        (arrived(&sink, "single") > 0).then_some(())
-    })
-    .await;
-    assert_eq!((arrived(&sink, "single"), arrived(&sink, "paused")), (1, 0));
-    let explained = call(&mut client, Method::GET, "/v1/tasks/paused-1/explain", json!({})).await;
-    assert!(explained.to_string().contains("paused since"), "{explained}");
-
-    every_node_shows_what_the_flows_do(&mut clients).await;
-
-    sink.release();
-    call(&mut client, Method::POST, "/v1/flows/paused/resume", json!({})).await;
-    eventually("the rest arrives", async || {
-        (arrived(&sink, "single") == TASKS && arrived(&sink, "paused") == TASKS).then_some(())
-    })
-    .await;
-    let (status, wrong) = {
-        let reply = client
-            .request(Method::PUT, "/v1/flows/x", r#"{"rate":"fast"}"#)
-            .await
-            .expect("it answers");
-        (reply.status, reply.text())
-    };
-    assert!(status == StatusCode::BAD_REQUEST && wrong.contains("100/s"), "{wrong}");
-    cluster.terminate().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

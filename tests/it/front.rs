@@ -1,7 +1,10 @@
 //! What stands between a client and the API: reverse proxies, and callbacks that call a node.
 
-mod balancer;
 mod nginx;
+
+mod long {
+    mod balancer;
+}
 
 use hyper::Method;
 use serde_json::{Value, json};

@@ -116,3 +116,59 @@ fn a_test_that_did_not_run_is_counted_under_nextest() {
         "{output}"
     );
 }
+
+/// Whether `cargo test` runs the test with this path, given these arguments.
+fn selects(filters: &[String], path: &str) -> bool {
+    let mut skipped = filters.iter().filter_map(|filter| filter.strip_prefix("--skip="));
+    let mut wanted = filters
+        .iter()
+        .filter(|filter| !filter.starts_with("--skip="))
+        .peekable();
+
+    let is_wanted = wanted.peek().is_none() || wanted.any(|filter| path.contains(filter));
+    is_wanted && !skipped.any(|filter| path.contains(filter))
+}
+
+fn filters_of(profile: &str) -> Vec<String> {
+    let script = format!("source scripts/profiles.sh; read_filters {profile}; echo \"${{filters[@]}}\"");
+    let output = Command::new("bash")
+        .args(["-euc", &script])
+        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .output()
+        .expect("bash runs");
+    assert!(output.status.success(), "{output:?}");
+
+    let words = String::from_utf8_lossy(&output.stdout);
+    words.split_whitespace().map(str::to_owned).collect()
+}
+
+#[test]
+fn each_test_is_in_exactly_one_profile_whatever_its_modules() {
+    let config: toml::Table = toml::from_str(include_str!("../../.config/nextest.toml")).expect("TOML");
+
+    for kind in ["kind(test)", "not kind(test)"] {
+        let mut profiles = Vec::new();
+        for (name, profile) in config["profile"].as_table().expect("a table") {
+            let filter = profile.get("default-filter").and_then(toml::Value::as_str);
+            if filter.is_some_and(|filter| filter.starts_with(kind)) {
+                profiles.push(filters_of(name));
+            }
+        }
+
+        // A path for each combination of the modules that select a profile.
+        let mut paths = vec!["a_test".to_owned()];
+        for module in profiles
+            .iter()
+            .flatten()
+            .filter(|filter| !filter.starts_with("--skip="))
+        {
+            let inside: Vec<String> = paths.iter().map(|path| format!("{module}{path}")).collect();
+            paths.extend(inside);
+        }
+
+        for path in paths {
+            let count = profiles.iter().filter(|filters| selects(filters, &path)).count();
+            assert_eq!(count, 1, "{kind}: {path}");
+        }
+    }
+}

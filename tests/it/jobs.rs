@@ -1,5 +1,10 @@
 //! Long jobs with real processes: they outlive their leader, and their reports need no token.
 
+mod long {
+    mod fixed_delay;
+    mod output;
+}
+
 use hyper::{Method, StatusCode};
 use serde_json::{Value, json};
 
@@ -10,9 +15,6 @@ use crate::harness::command::{ends, xcron};
 use crate::harness::eventually;
 use crate::harness::node::{Launch, Place};
 use crate::harness::sink::{Arrival, Sink};
-
-mod fixed_delay;
-mod output;
 
 fn job(url: &str) -> Value {
     json!({"schedule": {"after": "0s"}, "callback": {"url": url, "timeout": "5m", "completion": {"timeout": "2h"}}})

@@ -1,6 +1,8 @@
 //! The integration tests of the program, in one binary.
 //!
-//! `XCRON_TEST_SEED` sets the random seed. These variables make a run longer; `judge.rs` has those of the judge.
+//! A module such as `long` or `recovery` in a test's path decides in which part of the gate it runs: `.config/nextest.toml`.
+//!
+//! `XCRON_TEST_SEED` sets the random seed. These variables make a run longer; `campaign/judge.rs` has those of the judge.
 //!
 //! - `XCRON_TEST_KILL_ROUNDS`: rounds of `kill -9` (20; 8 in the gate).
 //! - `XCRON_TEST_TIMERS`: timers beside the forecast (4,000; a million in `scripts/full.sh`).
@@ -15,76 +17,52 @@
 
 #![allow(clippy::print_stdout, reason = "what a failing test has to tell")]
 
-mod access;
 mod adaptive_limit;
 mod alerts;
 mod apply;
 mod audit;
-mod backup;
 mod batches;
-mod bursts;
 mod busy;
 mod calendars;
 mod calls;
-mod channels;
-mod clearing;
+mod campaign;
+mod campaign_short;
 mod cli;
 mod clock;
-mod cluster;
 mod commands;
-mod damage;
 mod defaults;
-mod delete_race;
 mod deletes;
 mod delivery;
 mod dev;
-mod disk;
 mod edits;
 mod failures;
-mod fields;
 mod firing;
 mod first_channel;
-mod first_start;
 mod flows;
-mod followers;
 mod front;
-mod fuzz;
 mod gate;
 mod golden;
 mod harness;
 mod header_keys;
-mod incidents;
 mod input;
 mod jobs;
-mod judge;
 mod keys;
 mod kill;
-mod linear;
-mod lists;
+mod long;
 mod meaning;
-mod memory;
 mod offered_batches;
 mod outbound;
-mod overdue;
 mod pages;
 mod periods;
-mod persistent;
-mod power;
 mod process;
 mod production;
 mod readme;
+mod recovery;
 mod releases;
-mod responses;
-mod retry_many;
-mod runs;
 mod sdk;
-mod setup;
 mod signatures;
-mod targets;
-mod teams;
 mod test_clock;
 mod text;
 mod timer_history;
 mod timer_search;
-mod watching;
 mod worker;

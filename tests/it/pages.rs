@@ -18,7 +18,10 @@ mod edits;
 mod forecast;
 mod forms;
 mod states;
-mod targets;
+
+mod long {
+    mod targets;
+}
 
 /// The value of the first field with this name on a page.
 fn value_of<'a>(page: &'a str, name: &str) -> &'a str {

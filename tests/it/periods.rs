@@ -7,10 +7,13 @@ use xcron_types::json::merge::merge;
 use crate::failures::{Setup, daily};
 use crate::harness::node::Place;
 
-mod deploys;
 mod hours;
-mod nodes;
-mod retries;
+
+mod long {
+    mod deploys;
+    mod nodes;
+    mod retries;
+}
 
 impl Setup {
     /// A daily task whose requests have their period in the query, with this merge patch.

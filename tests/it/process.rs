@@ -96,14 +96,18 @@ async fn serves_with_few_files(files: u64, idle: usize) {
     assert_eq!(node.ended().await.status.code(), Some(0));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_node_serves_with_256_open_files_among_idle_connections() {
-    serves_with_few_files(256, 300).await;
-}
+mod long {
+    use super::*;
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_node_serves_with_1024_open_files_among_idle_connections() {
-    serves_with_few_files(1_024, 700).await;
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_node_serves_with_256_open_files_among_idle_connections() {
+        serves_with_few_files(256, 300).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_node_serves_with_1024_open_files_among_idle_connections() {
+        serves_with_few_files(1_024, 700).await;
+    }
 }
 
 #[tokio::test]

@@ -87,29 +87,33 @@ async fn only_a_listed_token_names_a_person_and_it_gains_no_right() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_sampled_forecast_has_every_recurring_task() {
-    let place = Place::new();
-    let node = place.node().set("groups", 16).start().await;
-    let mut client = node.client();
-    for from in (0..30_000).step_by(2_000) {
-        let order = |number| json!({"id": format!("o{number}"), "schedule": {"after": "9h"}, "callback": {"url": "http://127.0.0.1:9/"}});
-        call(
-            &mut client,
-            Method::POST,
-            "/v1/tasks:batch",
-            (from..from + 2_000).map(order).collect(),
-        )
-        .await;
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_sampled_forecast_has_every_recurring_task() {
+        let place = Place::new();
+        let node = place.node().set("groups", 16).start().await;
+        let mut client = node.client();
+        for from in (0..30_000).step_by(2_000) {
+            let order = |number| json!({"id": format!("o{number}"), "schedule": {"after": "9h"}, "callback": {"url": "http://127.0.0.1:9/"}});
+            call(
+                &mut client,
+                Method::POST,
+                "/v1/tasks:batch",
+                (from..from + 2_000).map(order).collect(),
+            )
+            .await;
+        }
+        let task = json!({"schedule": {"cron": "* * * * *"}, "callback": {"url": "http://127.0.0.1:9/"}});
+        call(&mut client, Method::PUT, "/v1/tasks/minutely", task).await;
+        let forecast: Value =
+            serde_json::from_str(&shows(&mut client, "/v1/forecast", r#""estimated":true"#).await).expect("JSON");
+        assert_eq!(forecast["minutes"][60], 1);
+        assert!(
+            forecast["fires"].as_u64().expect("a count").abs_diff(31_440) < 1_000,
+            "{}",
+            forecast["fires"]
+        );
     }
-    let task = json!({"schedule": {"cron": "* * * * *"}, "callback": {"url": "http://127.0.0.1:9/"}});
-    call(&mut client, Method::PUT, "/v1/tasks/minutely", task).await;
-    let forecast: Value =
-        serde_json::from_str(&shows(&mut client, "/v1/forecast", r#""estimated":true"#).await).expect("JSON");
-    assert_eq!(forecast["minutes"][60], 1);
-    assert!(
-        forecast["fires"].as_u64().expect("a count").abs_diff(31_440) < 1_000,
-        "{}",
-        forecast["fires"]
-    );
 }

@@ -109,35 +109,43 @@ macro_rules! directories {
     ($($test:ident: $name:literal,)*) => {$(
         #[tokio::test(flavor = "multi_thread")]
         async fn $test() {
-            opens(stringify!($test), $name).await;
+            let test = concat!(module_path!(), "::", stringify!($test)).trim_start_matches("it::releases::");
+            opens(test, $name).await;
         }
     )*};
 }
 
 directories! {
     a_stopped_node_of_d25d430_opens: "d25d430/one-clean",
-    a_killed_node_of_d25d430_opens: "d25d430/one-kill9",
     a_node_of_d25d430_with_a_purged_log_opens: "d25d430/one-purged",
     a_stopped_cluster_of_d25d430_opens: "d25d430/three-clean",
     a_killed_cluster_of_d25d430_opens: "d25d430/three-kill9",
     a_stopped_node_of_0742030_opens: "0742030/one-clean",
-    a_killed_node_of_0742030_opens: "0742030/one-kill9",
     a_stopped_cluster_of_0742030_opens: "0742030/three-clean",
     a_stopped_node_of_7924237_opens: "7924237/one-clean",
-    a_killed_node_of_7924237_opens: "7924237/one-kill9",
     a_killed_cluster_of_7924237_opens: "7924237/three-kill9",
     a_stopped_node_of_359c0a0_opens: "359c0a0/one-clean",
-    a_killed_node_of_359c0a0_opens: "359c0a0/one-kill9",
     a_killed_cluster_of_359c0a0_opens: "359c0a0/three-kill9",
     a_stopped_node_of_3fa4523_opens: "3fa4523/one-clean",
-    a_killed_node_of_3fa4523_opens: "3fa4523/one-kill9",
     a_killed_cluster_of_3fa4523_opens: "3fa4523/three-kill9",
     a_stopped_node_of_4d078a7_opens: "4d078a7/one-clean",
-    a_killed_node_of_4d078a7_opens: "4d078a7/one-kill9",
     a_killed_cluster_of_4d078a7_opens: "4d078a7/three-kill9",
     a_stopped_node_of_b9174d4_opens: "b9174d4/one-clean",
-    a_killed_node_of_b9174d4_opens: "b9174d4/one-kill9",
     a_killed_cluster_of_b9174d4_opens: "b9174d4/three-kill9",
+}
+
+mod smoke {
+    use super::opens;
+
+    directories! {
+        a_killed_node_of_d25d430_opens: "d25d430/one-kill9",
+        a_killed_node_of_0742030_opens: "0742030/one-kill9",
+        a_killed_node_of_7924237_opens: "7924237/one-kill9",
+        a_killed_node_of_359c0a0_opens: "359c0a0/one-kill9",
+        a_killed_node_of_3fa4523_opens: "3fa4523/one-kill9",
+        a_killed_node_of_4d078a7_opens: "4d078a7/one-kill9",
+        a_killed_node_of_b9174d4_opens: "b9174d4/one-kill9",
+    }
 }
 
 for_each_release! {
@@ -204,14 +212,18 @@ async fn an_export_of_0742030_is_imported() {
     assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_crash_at_any_step_of_a_migration_is_harmless() {
+mod campaign {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_crash_at_any_step_of_a_migration_is_harmless() {
     let name = "d25d430/one-kill9";
-    let Some(fixture) = Fixture::new("a_crash_at_any_step_of_a_migration_is_harmless", name) else {
+        let Some(fixture) = Fixture::new("campaign::a_crash_at_any_step_of_a_migration_is_harmless", name) else {
         return;
     };
     let (data, log) = (fixture.place.path("n1"), fixture.place.path("crash.log"));
-    let shim = shim::build("releases/crash.c", &fixture.place.path("")).expect("the clock has needed a compiler too");
+        let shim =
+            shim::build("releases/crash.c", &fixture.place.path("")).expect("the clock has needed a compiler too");
     let mut versions = Vec::new();
     // Up to the first crash after the migration has ended.
     while versions.last() != Some(&(4, false)) {
@@ -230,6 +242,7 @@ async fn a_crash_at_any_step_of_a_migration_is_harmless() {
     versions.dedup();
     let phases = [(1, true), (0x81, true), (4, true), (4, false)];
     assert!(versions.ends_with(&phases), "each phase has had a crash");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

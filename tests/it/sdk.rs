@@ -1,7 +1,10 @@
 //! The Rust SDK against a real node: its examples, and the responses that they do not decode.
 
-mod kills;
 mod shop;
+
+mod recovery {
+    mod kills;
+}
 
 /// A module with the examples in this folder, and their tests.
 macro_rules! examples {
@@ -27,11 +30,8 @@ examples!(
     "../../src/client/examples",
     "../../../tests/it/sdk/examples.rs"
 );
-examples!(
-    examples_of_6b0957a,
-    "../releases/6b0957a/examples",
-    "../../../it/sdk/examples.rs"
-);
+// The examples of the previous release.
+examples!(releases, "../releases/6b0957a/examples", "../../../it/sdk/examples.rs");
 
 use std::time::Duration;
 

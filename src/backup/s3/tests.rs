@@ -1,4 +1,4 @@
-//! Variables, buckets and paths. Nothing here sends a request; `tests/it/backup/s3.rs` has a store.
+//! Variables, buckets and paths. Nothing here sends a request; `tests/it/recovery/backup/s3.rs` has a store.
 
 use std::os::unix::ffi::OsStringExt;
 

@@ -122,15 +122,19 @@ fn row_of(id: &str) -> [u8; 18] {
     key::task(TaskId::parse(id).expect("an id").key())
 }
 
-/// The rows of one side were computed by the old release, those of the other by `machine.rs`.
-#[test]
-fn replicas_at_different_positions_reach_the_same_rows() {
+mod long {
+    use super::*;
+
+    /// The rows of one side were computed by the old release, those of the other by `machine.rs`.
+    #[test]
+    fn replicas_at_different_positions_reach_the_same_rows() {
     for (fixture, node) in [("three-kill9", "n1"), ("three-kill9", "n2")] {
         let (ahead, behind) = (Old::of(fixture, node), Old::of(fixture, node));
         behind.forget_state();
         let rows = ahead.replicated();
         assert!(rows.0.len() > 50);
         assert_eq!(rows, behind.replicated(), "{node}");
+    }
     }
 }
 

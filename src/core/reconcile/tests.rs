@@ -558,36 +558,40 @@ fn members_of(bits: u8) -> impl Iterator<Item = NodeId> {
     (0..8).filter(move |node| bits >> node & 1 == 1)
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(1_000))]
+mod long {
+    use super::*;
 
-    /// Each step checks the rules (`Model::apply`). A node that is dead at the end stays dead if the group does not need it.
-    #[test]
-    fn a_group_reaches_its_plan_after_any_faults(
-        events in proptest::collection::vec(event(), 1..80),
-        last in (1..=255_u8, proptest::sample::select(vec![1, 3, 5, 7]), any::<bool>()),
-    ) {
-        let mut model = Model::new(0);
-        for event in events {
-            match event {
-                Event::Rounds(rounds) => (0..rounds).for_each(|_| model.round()),
-                Event::Kill(node) => model.kill(node),
-                Event::Revive(node) => model.revive(node),
-                Event::Crash => model.elect(),
-                Event::Plan(nodes, replicas, drains) => model.plan(nodes, replicas, drains),
-                Event::May(transfer, lead) => {
-                    model.may_transfer_snapshot = transfer;
-                    model.may_move_leadership = lead;
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(1_000))]
+
+        /// Each step checks the rules (`Model::apply`). A node that is dead at the end stays dead if the group does not need it.
+        #[test]
+        fn a_group_reaches_its_plan_after_any_faults(
+            events in proptest::collection::vec(event(), 1..80),
+            last in (1..=255_u8, proptest::sample::select(vec![1, 3, 5, 7]), any::<bool>()),
+        ) {
+            let mut model = Model::new(0);
+            for event in events {
+                match event {
+                    Event::Rounds(rounds) => (0..rounds).for_each(|_| model.round()),
+                    Event::Kill(node) => model.kill(node),
+                    Event::Revive(node) => model.revive(node),
+                    Event::Crash => model.elect(),
+                    Event::Plan(nodes, replicas, drains) => model.plan(nodes, replicas, drains),
+                    Event::May(transfer, lead) => {
+                        model.may_transfer_snapshot = transfer;
+                        model.may_move_leadership = lead;
+                    }
                 }
             }
-        }
-        let planned: BTreeSet<NodeId> = members_of(last.0).collect();
-        for node in 0..8 {
-            if planned.contains(&node) || !model.has_quorum() {
-                model.revive(node);
+            let planned: BTreeSet<NodeId> = members_of(last.0).collect();
+            for node in 0..8 {
+                if planned.contains(&node) || !model.has_quorum() {
+                    model.revive(node);
+                }
             }
+            model.plan(last.0, last.1, last.2);
+            model.settle();
         }
-        model.plan(last.0, last.1, last.2);
-        model.settle();
     }
 }

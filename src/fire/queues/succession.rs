@@ -106,35 +106,39 @@ mod tests {
         assert_eq!(queues.counts(0), (6, 2));
     }
 
-    proptest! {
-        #[test]
-        fn it_starts_what_finish_and_pop_would(
-            (in_flight_max, in_flight_per_target_max) in (4..24_usize, 1..5_usize),
-            steps in prop::collection::vec((0..20_u8, 0..12_u8), 1..600),
-        ) {
-            let limits = QueueLimits { in_flight_max, in_flight_per_target_max };
-            let (mut short, mut long) = (Queues::new(limits), Queues::new(limits));
-            for (step, (kind, flow)) in steps.into_iter().enumerate() {
-                // Map most random values to flow 0, so that it is the busiest flow.
-                let flow = flow.saturating_sub(7);
-                if kind < 2 {
-                    for queues in [&mut short, &mut long] {
-                        (0..6).for_each(|item| push(queues, flow, 6 * step + item));
+    mod long {
+        use super::*;
+
+        proptest! {
+            #[test]
+            fn it_starts_what_finish_and_pop_would(
+                (in_flight_max, in_flight_per_target_max) in (4..24_usize, 1..5_usize),
+                steps in prop::collection::vec((0..20_u8, 0..12_u8), 1..600),
+            ) {
+                let limits = QueueLimits { in_flight_max, in_flight_per_target_max };
+                let (mut short, mut long) = (Queues::new(limits), Queues::new(limits));
+                for (step, (kind, flow)) in steps.into_iter().enumerate() {
+                    // Map most random values to flow 0, so that it is the busiest flow.
+                    let flow = flow.saturating_sub(7);
+                    if kind < 2 {
+                        for queues in [&mut short, &mut long] {
+                            (0..6).for_each(|item| push(queues, flow, 6 * step + item));
+                        }
+                    } else if long.counts(flow).1 > 0 {
+                        let reaction = if kind == 2 { Reaction::Silence } else { Reaction::Answer };
+                        for queues in [&mut short, &mut long] {
+                            queues.record_reaction(flow, reaction, Duration::from_secs(step as u64));
+                        }
+                        long.finish(flow);
+                        if let Some(item) = short.succeed(flow) {
+                            prop_assert_eq!(drain(&mut long), [(flow, item)]);
+                        } else {
+                            short.finish(flow);
+                        }
                     }
-                } else if long.counts(flow).1 > 0 {
-                    let reaction = if kind == 2 { Reaction::Silence } else { Reaction::Answer };
-                    for queues in [&mut short, &mut long] {
-                        queues.record_reaction(flow, reaction, Duration::from_secs(step as u64));
-                    }
-                    long.finish(flow);
-                    if let Some(item) = short.succeed(flow) {
-                        prop_assert_eq!(drain(&mut long), [(flow, item)]);
-                    } else {
-                        short.finish(flow);
-                    }
+                    prop_assert_eq!(drain(&mut short), drain(&mut long));
+                    prop_assert_eq!((short.waiting(), short.in_flight()), (long.waiting(), long.in_flight()));
                 }
-                prop_assert_eq!(drain(&mut short), drain(&mut long));
-                prop_assert_eq!((short.waiting(), short.in_flight()), (long.waiting(), long.in_flight()));
             }
         }
     }

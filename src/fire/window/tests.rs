@@ -503,9 +503,13 @@ fn three_entries_of_one_instant_in_a_small_window_are_not_lost() {
     loses_nothing(&[add(0, 155), add(1, 155), add(2, 155)], 4);
 }
 
-proptest! {
-    #[test]
-    fn nothing_is_lost(steps in proptest::collection::vec(step(), 1..300), max in 4..20_usize) {
-        loses_nothing(&steps, max);
+mod long {
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn nothing_is_lost(steps in proptest::collection::vec(step(), 1..300), max in 4..20_usize) {
+            loses_nothing(&steps, max);
+        }
     }
 }

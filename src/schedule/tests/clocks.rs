@@ -128,54 +128,58 @@ fn half_hours_missing_days_and_odd_offsets() {
     );
 }
 
-#[test]
-fn missed_dues_are_counted() {
-    let minutely = cron("* * * * *", "UTC");
-    let missed = |due_ms, now_ms| minutely.missed(due_ms, now_ms);
-    assert_eq!(
-        missed(60_000, 60_000),
-        Missed {
-            latest_ms: 60_000,
-            skipped: 0
-        }
-    );
-    assert_eq!(
-        missed(60_000, 119_999),
-        Missed {
-            latest_ms: 60_000,
-            skipped: 0
-        }
-    );
-    assert_eq!(
-        missed(60_000, 120_000),
-        Missed {
-            latest_ms: 120_000,
-            skipped: 1
-        }
-    );
-    // Every minute of fifty years.
-    assert_eq!(
-        missed(0, 1_577_836_800_000),
-        Missed {
-            latest_ms: 1_577_836_800_000,
-            skipped: 26_297_280
-        }
-    );
-    assert_eq!(missed(0, u64::MAX).latest_ms, 253_402_207_200_000);
-    assert_eq!(
-        missed(u64::MAX, u64::MAX),
-        Missed {
-            latest_ms: u64::MAX,
-            skipped: 0
-        }
-    );
-    let yearly = cron("0 0 29 2 *", "Europe/Berlin");
-    let due_ms = yearly.next_after(0).expect("1972 had one");
-    let missed = yearly.missed(due_ms, START_MS);
-    assert_eq!(
-        (missed.skipped, yearly.local_text(missed.latest_ms)),
-        (13, "2024-02-29 00:00:00 +01:00 Thu".to_owned())
-    );
+mod long {
+    use super::*;
+
+    #[test]
+    fn missed_dues_are_counted() {
+        let minutely = cron("* * * * *", "UTC");
+        let missed = |due_ms, now_ms| minutely.missed(due_ms, now_ms);
+        assert_eq!(
+            missed(60_000, 60_000),
+            Missed {
+                latest_ms: 60_000,
+                skipped: 0
+            }
+        );
+        assert_eq!(
+            missed(60_000, 119_999),
+            Missed {
+                latest_ms: 60_000,
+                skipped: 0
+            }
+        );
+        assert_eq!(
+            missed(60_000, 120_000),
+            Missed {
+                latest_ms: 120_000,
+                skipped: 1
+            }
+        );
+        // Every minute of fifty years.
+        assert_eq!(
+            missed(0, 1_577_836_800_000),
+            Missed {
+                latest_ms: 1_577_836_800_000,
+                skipped: 26_297_280
+            }
+        );
+        assert_eq!(missed(0, u64::MAX).latest_ms, 253_402_207_200_000);
+        assert_eq!(
+            missed(u64::MAX, u64::MAX),
+            Missed {
+                latest_ms: u64::MAX,
+                skipped: 0
+            }
+        );
+        let yearly = cron("0 0 29 2 *", "Europe/Berlin");
+        let due_ms = yearly.next_after(0).expect("1972 had one");
+        let missed = yearly.missed(due_ms, START_MS);
+        assert_eq!(
+            (missed.skipped, yearly.local_text(missed.latest_ms)),
+            (13, "2024-02-29 00:00:00 +01:00 Thu".to_owned())
+        );
+    }
 }
 
 #[test]

@@ -111,13 +111,6 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
 
     #[test]
-    fn dues_match_a_slow_second_implementation(line in line(), (zone, from) in place()) {
-        let end = from + 2 * 86_400;
-        let expected = second_implementation(&line, zone, from, end);
-        prop_assert_eq!(stepped(&parse(&line, zone), ms(from), ms(end)), expected, "{} in {}", line, zone);
-    }
-
-    #[test]
     fn days_match_a_slow_second_implementation(line in line(), year in 1971..2100_i64) {
         // One minute a day, so that the test can search a whole year.
         let days = line.splitn(3, ' ').nth(2).expect("five fields");
@@ -147,22 +140,6 @@ proptest! {
             let latest_ms = *dues.last().expect("the due itself");
             let skipped = u64::try_from(dues.len()).expect("small") - 1;
             prop_assert_eq!(cron.missed(due_ms, now_ms), Missed { latest_ms, skipped }, "{} in {}", line, zone);
-        }
-    }
-
-    #[test]
-    fn missed_over_years_is_what_stepping_counts(line in line(), (zone, from) in place(), days in 0..1_500_u64) {
-        // Few due times a day, so that the test can step through years.
-        let days_fields = line.splitn(3, ' ').nth(2).expect("five fields");
-        for clock in ["30 1,2", "30 */9"] {
-            let cron = parse(&format!("{clock} {days_fields}"), zone);
-            if let Some(due_ms) = cron.next_after(ms(from)) {
-                let now_ms = due_ms + days * 86_400_000;
-                let dues = stepped(&cron, due_ms, now_ms + 1);
-                let latest_ms = *dues.last().expect("the due itself");
-                let skipped = u64::try_from(dues.len()).expect("small") - 1;
-                prop_assert_eq!(cron.missed(due_ms, now_ms), Missed { latest_ms, skipped }, "{} {} in {}", clock, days_fields, zone);
-            }
         }
     }
 
@@ -237,6 +214,37 @@ proptest! {
             Err(error) => {
                 let said = error.to_string();
                 prop_assert!(said.len() > 20 && said.len() < 3_000 && !said.contains(['\n', '\0']), "{}", said);
+            }
+        }
+    }
+}
+
+mod long {
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 400, ..ProptestConfig::default() })]
+
+        #[test]
+        fn dues_match_a_slow_second_implementation(line in line(), (zone, from) in place()) {
+            let end = from + 2 * 86_400;
+            let expected = second_implementation(&line, zone, from, end);
+            prop_assert_eq!(stepped(&parse(&line, zone), ms(from), ms(end)), expected, "{} in {}", line, zone);
+        }
+
+        #[test]
+        fn missed_over_years_is_what_stepping_counts(line in line(), (zone, from) in place(), days in 0..1_500_u64) {
+            // Few due times a day, so that the test can step through years.
+            let days_fields = line.splitn(3, ' ').nth(2).expect("five fields");
+            for clock in ["30 1,2", "30 */9"] {
+                let cron = parse(&format!("{clock} {days_fields}"), zone);
+                if let Some(due_ms) = cron.next_after(ms(from)) {
+                    let now_ms = due_ms + days * 86_400_000;
+                    let dues = stepped(&cron, due_ms, now_ms + 1);
+                    let latest_ms = *dues.last().expect("the due itself");
+                    let skipped = u64::try_from(dues.len()).expect("small") - 1;
+                    prop_assert_eq!(cron.missed(due_ms, now_ms), Missed { latest_ms, skipped }, "{} {} in {}", clock, days_fields, zone);
+                }
             }
         }
     }

@@ -104,25 +104,33 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, rng_seed: RngSeed::Fixed(44), ..ProptestConfig::default() })]
 
     #[test]
-    fn windows_have_the_due_times_that_days_have(
-        (start_ms, mixed) in prop::sample::select(&STARTS[..]).prop_flat_map(|start_ms| (Just(start_ms), mixed(start_ms))),
-        afters_ms in prop::collection::vec(0..2 * DAY, 8),
-        span_ms in prop_oneof![4 => 0..3 * DAY, 1 => 0..80 * DAY],
-    ) {
-        for after_ms in afters_ms.iter().map(|ms| start_ms + ms) {
-            let found = steps::within(SCHEDULE_STEPS_MAX, || mixed.next_between(after_ms, u64::MAX));
-            let Some(found) = found else { break };
-            prop_assert_eq!(found, mixed.next_by_days(after_ms), "after {}", after_ms);
-        }
-        let due_ms = start_ms + afters_ms[0];
-        prop_assert_eq!(mixed.missed(due_ms, due_ms + span_ms), missed_by_days(&mixed, due_ms, due_ms + span_ms));
-    }
-
-    #[test]
     fn the_bits_of_days_are_those_that_the_line_matches(line in line(), day in -3..2_932_800_i64) {
         let cron = Cron::parse(&line, "UTC").expect("a good line");
         let one_by_one = (0..64).fold(0, |bits, at| bits | u64::from(cron.pattern.has_day(day + at)) << at);
         prop_assert_eq!(cron.days_from(day, &months(day - 3, day + 66)), one_by_one);
+    }
+}
+
+mod long {
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 400, rng_seed: RngSeed::Fixed(44), ..ProptestConfig::default() })]
+
+        #[test]
+        fn windows_have_the_due_times_that_days_have(
+            (start_ms, mixed) in prop::sample::select(&STARTS[..]).prop_flat_map(|start_ms| (Just(start_ms), mixed(start_ms))),
+            afters_ms in prop::collection::vec(0..2 * DAY, 8),
+            span_ms in prop_oneof![4 => 0..3 * DAY, 1 => 0..80 * DAY],
+        ) {
+            for after_ms in afters_ms.iter().map(|ms| start_ms + ms) {
+                let found = steps::within(SCHEDULE_STEPS_MAX, || mixed.next_between(after_ms, u64::MAX));
+                let Some(found) = found else { break };
+                prop_assert_eq!(found, mixed.next_by_days(after_ms), "after {}", after_ms);
+            }
+            let due_ms = start_ms + afters_ms[0];
+            prop_assert_eq!(mixed.missed(due_ms, due_ms + span_ms), missed_by_days(&mixed, due_ms, due_ms + span_ms));
+        }
     }
 }
 

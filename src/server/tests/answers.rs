@@ -55,28 +55,32 @@ async fn a_page_ends_at_its_bytes_and_the_next_one_has_the_rest() {
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn unread_pages_of_one_namespace_leave_room_for_another() {
-    let (app, _readiness) = app_with(tasks(64, &"x".repeat(BODY_BYTES_MAX)));
-    let context = Context::of(&Request::new(Body::empty()), &CountingEntropy::default());
-    let list = async |namespace: &str| {
-        let path = format!("/v1/tasks?page_size=1000&namespace={namespace}");
-        let asked = request(Method::GET, &path)
-            .extension(context.clone())
-            .body(Body::empty());
-        app.clone().call(asked.expect("a request")).await.expect("infallible")
-    };
-    let mut unread = vec![list("default").await];
-    while unread[unread.len() - 1].status() == StatusCode::OK {
-        assert!(unread.len() * LIST_PAGE_BYTES_MAX < ANSWERS_BYTES_MAX / 4);
-        unread.push(list("default").await);
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn unread_pages_of_one_namespace_leave_room_for_another() {
+        let (app, _readiness) = app_with(tasks(64, &"x".repeat(BODY_BYTES_MAX)));
+        let context = Context::of(&Request::new(Body::empty()), &CountingEntropy::default());
+        let list = async |namespace: &str| {
+            let path = format!("/v1/tasks?page_size=1000&namespace={namespace}");
+            let asked = request(Method::GET, &path)
+                .extension(context.clone())
+                .body(Body::empty());
+            app.clone().call(asked.expect("a request")).await.expect("infallible")
+        };
+        let mut unread = vec![list("default").await];
+        while unread[unread.len() - 1].status() == StatusCode::OK {
+            assert!(unread.len() * LIST_PAGE_BYTES_MAX < ANSWERS_BYTES_MAX / 4);
+            unread.push(list("default").await);
+        }
+        let refused = unread.pop().expect("there");
+        assert_eq!(refused.status(), StatusCode::TOO_MANY_REQUESTS);
+        assert_eq!(refused.headers()["retry-after"], "1");
+        assert_eq!(list("other").await.status(), StatusCode::OK);
+        unread.pop();
+        assert_eq!(list("default").await.status(), StatusCode::OK);
     }
-    let refused = unread.pop().expect("there");
-    assert_eq!(refused.status(), StatusCode::TOO_MANY_REQUESTS);
-    assert_eq!(refused.headers()["retry-after"], "1");
-    assert_eq!(list("other").await.status(), StatusCode::OK);
-    unread.pop();
-    assert_eq!(list("default").await.status(), StatusCode::OK);
 }
 
 #[test]

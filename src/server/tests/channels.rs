@@ -1,4 +1,4 @@
-//! Channels and alert rules for the fake API. `tests/it/channels.rs` tests the routes on a real node.
+//! Channels and alert rules for the fake API. `tests/it/long/channels.rs` tests the routes on a real node.
 
 use super::*;
 use xcron_core::features::alerts::channel::{Channel, ChannelKind, Sent};

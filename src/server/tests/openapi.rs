@@ -219,14 +219,18 @@ fn example(path: &str, method: &Method, operation: &Value, other: Option<&Value>
     request.body(body.to_owned().into()).expect("a request")
 }
 
-#[tokio::test]
-async fn every_example_works() {
-    send_examples(0).await;
-}
+mod long {
+    use super::*;
 
-#[tokio::test]
-async fn no_example_expires() {
+    #[tokio::test]
+    async fn every_example_works() {
+        send_examples(0).await;
+    }
+
+    #[tokio::test]
+    async fn no_example_expires() {
     send_examples(50).await;
+    }
 }
 
 async fn send_examples(years_later: u64) {

@@ -1,8 +1,11 @@
 //! Tests of the log as a whole. The sub-modules test faults, crashes and damage.
 
-mod crash;
-mod damage;
 mod model;
+
+mod long {
+    mod crash;
+    mod damage;
+}
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

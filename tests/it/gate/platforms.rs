@@ -57,6 +57,21 @@ fn a_failed_part_fails_the_full_run_and_later_parts_still_run() {
 }
 
 #[test]
+fn only_the_named_parts_of_the_gate_run_and_each_has_a_closing_line() {
+    let (passes, output) = run_with(
+        &[("cargo", "[[ $* != *'--profile recovery'* ]]"), ("nice", "true")],
+        "scripts/check.sh recovery releases",
+    );
+
+    let (_, closing) = output.split_once("== parts\n").expect(&output);
+    let lines: Vec<&str> = closing.lines().collect();
+    assert!(!passes, "{output}");
+    assert!(lines[0].starts_with("failed  recovery "), "{output}");
+    assert!(lines[1].starts_with("passed  releases "), "{output}");
+    assert_eq!(lines[2], "failed: recovery");
+}
+
+#[test]
 fn a_released_program_must_load_on_an_old_distribution() {
     for (header, is_accepted) in [
         ("0x1 0x00 02 GLIBC_2.9", true),

@@ -297,25 +297,29 @@ impl Play {
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn every_page_agrees_with_the_receivers_record() {
-    let mut dice = random(1);
-    let mut play = Play::start().await;
-    play.create("schedule").await;
+mod long {
+    use super::*;
 
-    for step in 1..=setting("XCRON_TEST_STEPS", STEPS) {
-        play.step(&mut dice).await;
-        if step % STEPS_PER_COMPARISON == 0 {
-            play.compare().await;
+    #[tokio::test(flavor = "multi_thread")]
+    async fn every_page_agrees_with_the_receivers_record() {
+        let mut dice = random(1);
+        let mut play = Play::start().await;
+        play.create("schedule").await;
+
+        for step in 1..=setting("XCRON_TEST_STEPS", STEPS) {
+            play.step(&mut dice).await;
+            if step % STEPS_PER_COMPARISON == 0 {
+                play.compare().await;
+            }
         }
-    }
 
-    // Viewers share the overview's figures for two seconds.
-    let totals = legend(&play.text("/runs").await);
-    eventually("the overview has the same totals", async || {
-        (legend(&play.text("/").await) == totals).then_some(())
-    })
-    .await;
+        // Viewers share the overview's figures for two seconds.
+        let totals = legend(&play.text("/runs").await);
+        eventually("the overview has the same totals", async || {
+            (legend(&play.text("/").await) == totals).then_some(())
+        })
+        .await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,4 +1,4 @@
-//! Tasks whose periods are hours. `core/features/periods/tests/year.rs` simulates a year of them.
+//! Tasks whose periods are hours. `core/features/periods/tests/long/year.rs` simulates a year of them.
 
 use hyper::Method;
 use serde_json::{Value, json};

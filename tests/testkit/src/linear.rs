@@ -2,7 +2,7 @@
 //!
 //! Tasks do not know each other, so each has a history of its own: a history is linearizable if and only if each task's is.
 //! Owns what a call and its answer are here. `api.rs` is the task as the API promises it, `search.rs` looks for an order of the
-//! calls that explains every answer. Used by `tests/it/linear.rs` and by the simulation's invariant I7.
+//! calls that explains every answer. Used by `tests/it/campaign_short/linear.rs` and by the simulation's invariant I7.
 
 mod api;
 mod histories;

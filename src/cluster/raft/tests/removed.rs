@@ -101,41 +101,45 @@ async fn a_new_replica_keeps_the_promises_of_the_removed_one() {
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn an_interrupted_removal_is_finished_at_the_next_start() {
-    let mut cluster = Cluster::start(2, 2).await;
-    assert!(create(&cluster.copy(1), "before").await);
-    eventually("the replica has the task", || {
-        has(&cluster.copy(2), "before").then_some(())
-    })
-    .await;
-    cluster.net.only(|_, _, _| false);
-    let disk = &cluster.disks[&2];
-    let begun = departure::Departure {
-        is_done: false,
-        promised: records::encode(&(Vote::default(), LogId::default())).into(),
-    };
-    cluster.groups[&2].shutdown().await;
-    departure::keep(disk.kv.as_ref(), GROUP, &begun)
-        .await
-        .expect("there is room");
-    // Some rows are missing, but the log exists. Without an unfinished removal this would count as damage.
-    let applied = fact(Fact::Applied, GROUP).to_vec();
-    let gone = Table::ALL.map(|table| xcron_storage::store::kv::Write {
-        table,
-        key: applied.clone(),
-        value: None,
-    });
-    disk.kv.commit(gone.to_vec()).expect("there is room");
-    cluster.restart(2).await;
-    assert!(cluster.groups[&2].get(GROUP).is_none());
-    let disk = &cluster.disks[&2];
-    assert_eq!((rows(disk.kv.as_ref()), disk.wal.groups()), (0, vec![]));
-    assert!(
-        departure::load(disk.kv.as_ref(), GROUP)
-            .expect("readable")
-            .is_some_and(|done| done.is_done)
-    );
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn an_interrupted_removal_is_finished_at_the_next_start() {
+        let mut cluster = Cluster::start(2, 2).await;
+        assert!(create(&cluster.copy(1), "before").await);
+        eventually("the replica has the task", || {
+            has(&cluster.copy(2), "before").then_some(())
+        })
+        .await;
+        cluster.net.only(|_, _, _| false);
+        let disk = &cluster.disks[&2];
+        let begun = departure::Departure {
+            is_done: false,
+            promised: records::encode(&(Vote::default(), LogId::default())).into(),
+        };
+        cluster.groups[&2].shutdown().await;
+        departure::keep(disk.kv.as_ref(), GROUP, &begun)
+            .await
+            .expect("there is room");
+        // Some rows are missing, but the log exists. Without an unfinished removal this would count as damage.
+        let applied = fact(Fact::Applied, GROUP).to_vec();
+        let gone = Table::ALL.map(|table| xcron_storage::store::kv::Write {
+            table,
+            key: applied.clone(),
+            value: None,
+        });
+        disk.kv.commit(gone.to_vec()).expect("there is room");
+        cluster.restart(2).await;
+        assert!(cluster.groups[&2].get(GROUP).is_none());
+        let disk = &cluster.disks[&2];
+        assert_eq!((rows(disk.kv.as_ref()), disk.wal.groups()), (0, vec![]));
+        assert!(
+            departure::load(disk.kv.as_ref(), GROUP)
+                .expect("readable")
+                .is_some_and(|done| done.is_done)
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -206,48 +206,52 @@ fn ids(views: Vec<TaskView>) -> Vec<TaskId> {
     views.into_iter().map(|view| view.task.id).collect()
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn each_way_finds_each_task_once_and_in_order() {
-    let (cluster, router, _) = two().await;
-    let large = LIST_OWN_TASKS_MAX as u64 + 1;
-    let namespaces = [
-        ("default", 0..large),
-        ("large", 500..500 + large),
-        ("medium", 1_000..1_300),
-        ("small", 9..99),
-    ];
-    for (name, numbers) in namespaces.clone() {
-        add(&cluster.copy(1), name, numbers).await;
-    }
-    for (name, numbers) in namespaces {
-        let those = |has: fn(&u64) -> bool| -> Vec<TaskId> {
-            numbers
-                .clone()
-                .filter(has)
-                .map(|number| task_id(name, number))
-                .collect()
-        };
-        let by_row = |mut ids: Vec<TaskId>| {
-            ids.sort_by_cached_key(|id| key::task(id.key()));
-            ids
-        };
-        for (facet, consistency, wanted) in [
-            (None, Consistency::Linearizable, those(|_| true)),
-            (Some(labelled()), Consistency::Stale, those(|number| number % 2 == 0)),
-        ] {
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn each_way_finds_each_task_once_and_in_order() {
+        let (cluster, router, _) = two().await;
+        let large = LIST_OWN_TASKS_MAX as u64 + 1;
+        let namespaces = [
+            ("default", 0..large),
+            ("large", 500..500 + large),
+            ("medium", 1_000..1_300),
+            ("small", 9..99),
+        ];
+        for (name, numbers) in namespaces.clone() {
+            add(&cluster.copy(1), name, numbers).await;
+        }
+        for (name, numbers) in namespaces {
+            let those = |has: fn(&u64) -> bool| -> Vec<TaskId> {
+                numbers
+                    .clone()
+                    .filter(has)
+                    .map(|number| task_id(name, number))
+                    .collect()
+            };
+            let by_row = |mut ids: Vec<TaskId>| {
+                ids.sort_by_cached_key(|id| key::task(id.key()));
+                ids
+            };
+            for (facet, consistency, wanted) in [
+                (None, Consistency::Linearizable, those(|_| true)),
+                (Some(labelled()), Consistency::Stale, those(|number| number % 2 == 0)),
+            ] {
+                assert!(
+                    ids(all_stored(&router, name, facet, consistency).await) == by_row(wanted),
+                    "{name} {facet:?}"
+                );
+            }
             assert!(
-                ids(all_stored(&router, name, facet, consistency).await) == by_row(wanted),
-                "{name} {facet:?}"
+                ids(all_due(&router, name, 400).await.concat()) == those(|number| number % 3 != 0),
+                "{name}"
+            );
+            assert!(
+                all_failed(&router, name).await == those(|number| number % 3 == 0),
+                "{name}"
             );
         }
-        assert!(
-            ids(all_due(&router, name, 400).await.concat()) == those(|number| number % 3 != 0),
-            "{name}"
-        );
-        assert!(
-            all_failed(&router, name).await == those(|number| number % 3 == 0),
-            "{name}"
-        );
     }
 }
 

@@ -326,7 +326,10 @@ fn the_stored_task_is_frozen() {
     );
 }
 
-proptest! {
+mod long {
+    use super::*;
+
+    proptest! {
     /// Clients act at any moment, also while a request is in flight.
     #[test]
     fn the_chain_neither_stops_nor_forks(steps in prop::collection::vec((0..10_u8, 0..8_000_u64), 0..60)) {
@@ -358,5 +361,6 @@ proptest! {
         chain.write(Intent::Resume)?;
         chain.now_ms += 20_000;
         prop_assert_eq!(chain.due().len(), 1);
+    }
     }
 }

@@ -6,8 +6,11 @@ mod daily;
 mod edits;
 mod events;
 mod failures;
-mod laws;
 mod many_failures;
+
+mod long {
+    mod laws;
+}
 
 use std::convert::Infallible;
 

@@ -1,4 +1,4 @@
-//! Tests of overdue deadlines, reports and stored bytes. `tests/it/overdue.rs` tests the feature from a user's point of
+//! Tests of overdue deadlines, reports and stored bytes. `tests/it/long/overdue.rs` tests the feature from a user's point of
 //! view.
 
 use std::sync::Arc;

@@ -11,7 +11,10 @@ use xcron_schedule::period::Unit;
 
 mod hours;
 mod upgraded;
-mod year;
+
+mod long {
+    mod year;
+}
 
 /// 2027-03-03T01:00:00Z.
 const DUE_MS: u64 = 1_804_035_600_000;

@@ -409,31 +409,37 @@ proptest! {
         let streak = group_of(&runs_of(&task, &results)).state_of(task.id.key()).consecutive_failures();
         prop_assert_eq!(streak as usize, latest.filter(|result| **result == Failed).count());
     }
+}
 
-    #[test]
-    fn the_size_of_batches_changes_no_row(
-        steps in prop::collection::vec((0..4_usize, 0..7_u8, 0..3 * HOUR_MS), 1..60),
-        batch_ops in 2..70_usize,
-    ) {
-        let tasks = [recurring("a"), recurring("n/b"), one_shot("c"), one_shot("n/d")];
-        let (mut ops, mut runs) = (tasks.iter().map(create).collect::<Vec<_>>(), [0; 4]);
-        for (number, kind, at_ms) in steps {
-            let task = &tasks[number];
-            ops.push(match kind {
-                0 => delete(task, at_ms),
-                1 => remove_counts(task.id.namespace(), at_ms / HOUR_MS),
-                _ => {
-                    runs[number] += 1;
-                    attempt(task, runs[number] - 1, [Delivered, Failed, RETRY][usize::from(kind % 3)], at_ms)
-                }
+mod long {
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn the_size_of_batches_changes_no_row(
+            steps in prop::collection::vec((0..4_usize, 0..7_u8, 0..3 * HOUR_MS), 1..60),
+            batch_ops in 2..70_usize,
+        ) {
+            let tasks = [recurring("a"), recurring("n/b"), one_shot("c"), one_shot("n/d")];
+            let (mut ops, mut runs) = (tasks.iter().map(create).collect::<Vec<_>>(), [0; 4]);
+            for (number, kind, at_ms) in steps {
+                let task = &tasks[number];
+                ops.push(match kind {
+                    0 => delete(task, at_ms),
+                    1 => remove_counts(task.id.namespace(), at_ms / HOUR_MS),
+                    _ => {
+                        runs[number] += 1;
+                        attempt(task, runs[number] - 1, [Delivered, Failed, RETRY][usize::from(kind % 3)], at_ms)
+                    }
+                });
+            }
+            let [single, batched] = [1, batch_ops].map(|size| {
+                let mut group = MemoryGroup::default();
+                ops.chunks(size).for_each(|ops| drop(group.apply_all(ops)));
+                group
             });
+            prop_assert_eq!(single, batched);
         }
-        let [single, batched] = [1, batch_ops].map(|size| {
-            let mut group = MemoryGroup::default();
-            ops.chunks(size).for_each(|ops| drop(group.apply_all(ops)));
-            group
-        });
-        prop_assert_eq!(single, batched);
     }
 }
 

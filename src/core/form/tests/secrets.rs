@@ -112,43 +112,47 @@ fn a_patch_may_keep_what_exceeds_a_limit_but_not_add_to_it() {
     }
 }
 
-/// A field that is added without a limit fails here.
-#[test]
-fn no_field_stores_an_endless_text_or_list() {
-    const LONG: usize = 100_000;
-    let all = bounds::fields();
-    assert!(all.len() > 50, "{}", all.len());
-    let long = "A".repeat(LONG);
-    let values = [
-        json!(long),
-        json!(format!("http://h/{long}")),
-        json!(format!("{}1s", "0".repeat(LONG))),
-        json!({ "a": long }),
-        json!({ &long: "a" }),
-        json!([long]),
-        json!(vec![200; LONG / 4]),
-    ];
-    for (place, value) in all
-        .iter()
-        .flat_map(|(place, _)| values.iter().map(move |value| (place, value)))
-    {
-        let mut task = json!({"schedule": {"cron": "@daily"}, "callback": {"url": "http://h/"}});
-        let mut at = &mut task;
-        for key in place {
-            at = match key.as_str() {
-                "0" => {
-                    *at = json!([{"cron": "0 0 1 1 *"}]);
-                    &mut at[0]
-                }
-                "any" | "at" | "after" | "every" => {
-                    *at = json!({});
-                    &mut at[key]
-                }
-                _ => &mut at[key],
-            };
+mod long {
+    use super::*;
+
+    /// A field that is added without a limit fails here.
+    #[test]
+    fn no_field_stores_an_endless_text_or_list() {
+        const LONG: usize = 100_000;
+        let all = bounds::fields();
+        assert!(all.len() > 50, "{}", all.len());
+        let long = "A".repeat(LONG);
+        let values = [
+            json!(long),
+            json!(format!("http://h/{long}")),
+            json!(format!("{}1s", "0".repeat(LONG))),
+            json!({ "a": long }),
+            json!({ &long: "a" }),
+            json!([long]),
+            json!(vec![200; LONG / 4]),
+        ];
+        for (place, value) in all
+            .iter()
+            .flat_map(|(place, _)| values.iter().map(move |value| (place, value)))
+        {
+            let mut task = json!({"schedule": {"cron": "@daily"}, "callback": {"url": "http://h/"}});
+            let mut at = &mut task;
+            for key in place {
+                at = match key.as_str() {
+                    "0" => {
+                        *at = json!([{"cron": "0 0 1 1 *"}]);
+                        &mut at[0]
+                    }
+                    "any" | "at" | "after" | "every" => {
+                        *at = json!({});
+                        &mut at[key]
+                    }
+                    _ => &mut at[key],
+                };
+            }
+            *at = value.clone();
+            let read = batch_item(task.to_string().as_bytes(), &Namespace::default(), NOW);
+            assert!(format!("{:?}", read.ok()).len() < 2_000, "{place:?}");
         }
-        *at = value.clone();
-        let read = batch_item(task.to_string().as_bytes(), &Namespace::default(), NOW);
-        assert!(format!("{:?}", read.ok()).len() < 2_000, "{place:?}");
     }
 }

@@ -289,29 +289,33 @@ fn the_record_is_frozen() {
     assert_eq!(postcard::to_vec(&failures), Ok(vec![7, 0, 0, 0, 1, 1, 1, 1, 1]));
 }
 
-proptest! {
-    /// Whatever the receiver says, and whenever the leader wakes the run.
-    #[test]
-    fn at_most_25_attempts_reach_the_handler_and_12_in_the_first_hour(
-        steps in prop::collection::vec((0..6_usize, 0..3_usize), 1..200),
-    ) {
-        let answers = [REFUSED, status(502), status(500), status(500), status(422), TIMEOUT];
-        let mut run = Run::new(|_| {});
-        let mut handled_ms = Vec::new();
-        let mut now_ms = 0;
+mod long {
+    use super::*;
 
-        for (answer, timing) in steps {
-            if answer >= 2 {
-                handled_ms.push(now_ms);
+    proptest! {
+        /// Whatever the receiver says, and whenever the leader wakes the run.
+        #[test]
+        fn at_most_25_attempts_reach_the_handler_and_12_in_the_first_hour(
+            steps in prop::collection::vec((0..6_usize, 0..3_usize), 1..200),
+        ) {
+            let answers = [REFUSED, status(502), status(500), status(500), status(422), TIMEOUT];
+            let mut run = Run::new(|_| {});
+            let mut handled_ms = Vec::new();
+            let mut now_ms = 0;
+
+            for (answer, timing) in steps {
+                if answer >= 2 {
+                    handled_ms.push(now_ms);
+                }
+                let Some(planned) = run.fail(now_ms, answers[answer]) else {
+                    prop_assert_eq!(now_ms, THREE_DAYS_MS);
+                    break;
+                };
+                now_ms = [planned.wake, planned.probe, planned.retry][timing].max(now_ms);
             }
-            let Some(planned) = run.fail(now_ms, answers[answer]) else {
-                prop_assert_eq!(now_ms, THREE_DAYS_MS);
-                break;
-            };
-            now_ms = [planned.wake, planned.probe, planned.retry][timing].max(now_ms);
-        }
 
-        prop_assert!(handled_ms.len() <= 25);
-        prop_assert!(handled_ms.get(12).is_none_or(|at_ms| *at_ms > handled_ms[0] + HOUR_MS || *at_ms == THREE_DAYS_MS));
+            prop_assert!(handled_ms.len() <= 25);
+            prop_assert!(handled_ms.get(12).is_none_or(|at_ms| *at_ms > handled_ms[0] + HOUR_MS || *at_ms == THREE_DAYS_MS));
+        }
     }
 }

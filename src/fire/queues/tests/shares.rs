@@ -184,46 +184,50 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-proptest! {
-    /// Three namespaces, each with four hosts of two flows. The limits hold, each flow is served in order, a namespace without a
-    /// permit gets a free one, and in the end every item has started once.
-    #[test]
-    fn laws_hold(steps in proptest::collection::vec(step(), 1..600)) {
-        let mut queues = Queues::new(LIMITS);
-        let (mut waiting, mut flying) = (vec![VecDeque::new(); 24], [0_usize; 24]);
-        let of_space = |flying: &[usize; 24], flow: usize| flying[flow / 8 * 8..][..8].iter().sum::<usize>();
-        for (n, step) in steps.into_iter().enumerate() {
-            let free = LIMITS.in_flight_max - flying.iter().sum::<usize>();
-            match step {
-                Step::Push(flow) => {
-                    queues.push_for(flow, &owner(&(flow / 8).to_string(), flow / 2), n);
-                    waiting[flow as usize].push_back(n);
+mod long {
+    use super::*;
+
+    proptest! {
+        /// Three namespaces, each with four hosts of two flows. The limits hold, each flow is served in order, a namespace without a
+        /// permit gets a free one, and in the end every item has started once.
+        #[test]
+        fn laws_hold(steps in proptest::collection::vec(step(), 1..600)) {
+            let mut queues = Queues::new(LIMITS);
+            let (mut waiting, mut flying) = (vec![VecDeque::new(); 24], [0_usize; 24]);
+            let of_space = |flying: &[usize; 24], flow: usize| flying[flow / 8 * 8..][..8].iter().sum::<usize>();
+            for (n, step) in steps.into_iter().enumerate() {
+                let free = LIMITS.in_flight_max - flying.iter().sum::<usize>();
+                match step {
+                    Step::Push(flow) => {
+                        queues.push_for(flow, &owner(&(flow / 8).to_string(), flow / 2), n);
+                        waiting[flow as usize].push_back(n);
+                    }
+                    Step::Pop => if let Some((flow, item)) = queues.pop() {
+                        prop_assert_eq!(waiting[flow as usize].pop_front(), Some(item));
+                        prop_assert!(of_space(&flying, flow as usize) < 3 * free);
+                        flying[flow as usize] += 1;
+                    } else {
+                        let is_left_out = |flow: usize| !waiting[flow].is_empty() && of_space(&flying, flow) == 0;
+                        prop_assert!(free == 0 || !(0..24).any(is_left_out));
+                    },
+                    Step::Finish(flow, reaction) if flying[flow as usize] > 0 => {
+                        flying[flow as usize] -= 1;
+                        end(&mut queues, flow, reaction);
+                    }
+                    Step::Finish(..) => {}
                 }
-                Step::Pop => if let Some((flow, item)) = queues.pop() {
-                    prop_assert_eq!(waiting[flow as usize].pop_front(), Some(item));
-                    prop_assert!(of_space(&flying, flow as usize) < 3 * free);
-                    flying[flow as usize] += 1;
-                } else {
-                    let is_left_out = |flow: usize| !waiting[flow].is_empty() && of_space(&flying, flow) == 0;
-                    prop_assert!(free == 0 || !(0..24).any(is_left_out));
-                },
-                Step::Finish(flow, reaction) if flying[flow as usize] > 0 => {
-                    flying[flow as usize] -= 1;
-                    end(&mut queues, flow, reaction);
-                }
-                Step::Finish(..) => {}
+                prop_assert!(flying.iter().all(|count| *count <= LIMITS.in_flight_per_target_max));
+                prop_assert_eq!(queues.in_flight(), flying.iter().sum::<usize>());
+                prop_assert_eq!(queues.waiting(), waiting.iter().map(VecDeque::len).sum::<usize>());
             }
-            prop_assert!(flying.iter().all(|count| *count <= LIMITS.in_flight_per_target_max));
-            prop_assert_eq!(queues.in_flight(), flying.iter().sum::<usize>());
-            prop_assert_eq!(queues.waiting(), waiting.iter().map(VecDeque::len).sum::<usize>());
+            for (flow, count) in (0..).zip(flying) {
+                (0..count).for_each(|_| queues.finish(flow));
+            }
+            while let Some((flow, item)) = queues.pop() {
+                prop_assert_eq!(waiting[flow as usize].pop_front(), Some(item));
+                queues.finish(flow);
+            }
+            prop_assert!(waiting.iter().all(VecDeque::is_empty) && queues.ready.is_empty());
         }
-        for (flow, count) in (0..).zip(flying) {
-            (0..count).for_each(|_| queues.finish(flow));
-        }
-        while let Some((flow, item)) = queues.pop() {
-            prop_assert_eq!(waiting[flow as usize].pop_front(), Some(item));
-            queues.finish(flow);
-        }
-        prop_assert!(waiting.iter().all(VecDeque::is_empty) && queues.ready.is_empty());
     }
 }

@@ -162,41 +162,45 @@ fn more_hanging_targets_than_places_do_not_block_others_forever() {
     assert!(group.index.is_empty());
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
+mod long {
+    use super::*;
 
-    /// Some targets hang with any backlogs, and healthy targets have due times before, between and behind them. The healthy ones
-    /// are fired, in order for each target. When the other targets recover, they are fired too.
-    #[test]
-    fn the_backlog_of_a_target_does_not_affect_others(
-        rows in proptest::collection::vec((1..60_u64, prop_oneof![3 => 1..=HUNG, 1 => 101..105_u8], 1..60_usize), 1..150),
-    ) {
-        let mut index = Index::new();
-        for (at, target, count) in rows {
-            for _ in 0..count {
-                index.insert((at, numbered(index.len())), fire_of(target));
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
+        /// Some targets hang with any backlogs, and healthy targets have due times before, between and behind them. The healthy ones
+        /// are fired, in order for each target. When the other targets recover, they are fired too.
+        #[test]
+        fn the_backlog_of_a_target_does_not_affect_others(
+            rows in proptest::collection::vec((1..60_u64, prop_oneof![3 => 1..=HUNG, 1 => 101..105_u8], 1..60_usize), 1..150),
+        ) {
+            let mut index = Index::new();
+            for (at, target, count) in rows {
+                for _ in 0..count {
+                    index.insert((at, numbered(index.len())), fire_of(target));
+                }
             }
+            let (all, entries) = (index.len(), index.clone());
+            let healthy: BTreeSet<DuePosition> =
+                index.iter().filter(|(_, entry)| entry.target.0[0] > HUNG).map(|(at, _)| *at).collect();
+            let mut group = Loop::new(index);
+            for _ in 0..3 * (all / 1_024 + 1) + healthy.len() {
+                group.step(100);
+            }
+            let mut lasts: BTreeMap<Target, DuePosition> = BTreeMap::new();
+            for at in &group.delivered {
+                let last = lasts.insert(entries[at].target, *at);
+                prop_assert!(last.is_none_or(|last| last < *at), "each target's in order");
+            }
+            prop_assert_eq!(group.delivered.len(), healthy.len());
+            prop_assert!(group.delivered.iter().all(|at| healthy.contains(at)));
+            for _ in 0..2 * all {
+                group.recover();
+                group.step(100);
+            }
+            prop_assert!(group.index.is_empty(), "{} are left behind", group.index.len());
+            prop_assert_eq!((group.window.held_entries(), group.window.lanes.count()), (0, 0));
         }
-        let (all, entries) = (index.len(), index.clone());
-        let healthy: BTreeSet<DuePosition> =
-            index.iter().filter(|(_, entry)| entry.target.0[0] > HUNG).map(|(at, _)| *at).collect();
-        let mut group = Loop::new(index);
-        for _ in 0..3 * (all / 1_024 + 1) + healthy.len() {
-            group.step(100);
-        }
-        let mut lasts: BTreeMap<Target, DuePosition> = BTreeMap::new();
-        for at in &group.delivered {
-            let last = lasts.insert(entries[at].target, *at);
-            prop_assert!(last.is_none_or(|last| last < *at), "each target's in order");
-        }
-        prop_assert_eq!(group.delivered.len(), healthy.len());
-        prop_assert!(group.delivered.iter().all(|at| healthy.contains(at)));
-        for _ in 0..2 * all {
-            group.recover();
-            group.step(100);
-        }
-        prop_assert!(group.index.is_empty(), "{} are left behind", group.index.len());
-        prop_assert_eq!((group.window.held_entries(), group.window.lanes.count()), (0, 0));
     }
 }
 

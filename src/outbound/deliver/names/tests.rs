@@ -256,21 +256,25 @@ async fn a_name_does_not_wait_in_the_queue_of_another_namespace_that_asked_first
     assert!(took_ms <= LOOKUP_PROMPT_MS + 40, "{took_ms}");
 }
 
-#[tokio::test(start_paused = true)]
-async fn the_names_of_one_namespace_do_not_push_those_of_another_out_of_the_cache() {
-    let servers = Servers::answering((0..=10 * NAMES_MAX).map(|_| Ok(at(1, 60))));
-    let names = names(&servers, usize::MAX);
-    assert!(names.is_settled("own.example", "quiet").await);
-    for number in 0..10 * NAMES_MAX {
-        names.next(&format!("n{number}.example"), Some("noisy"));
-        if number % 512 == 511 {
-            sleep(Duration::from_millis(30)).await;
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn the_names_of_one_namespace_do_not_push_those_of_another_out_of_the_cache() {
+        let servers = Servers::answering((0..=10 * NAMES_MAX).map(|_| Ok(at(1, 60))));
+        let names = names(&servers, usize::MAX);
+        assert!(names.is_settled("own.example", "quiet").await);
+        for number in 0..10 * NAMES_MAX {
+            names.next(&format!("n{number}.example"), Some("noisy"));
+            if number % 512 == 511 {
+                sleep(Duration::from_millis(30)).await;
+            }
         }
+        assert_eq!(names.0.names.lock().len(), NAMES_MAX);
+        let asked = servers.asked();
+        assert_eq!(names.addresses("own.example").await, Ok(addresses(1)));
+        assert_eq!(servers.asked(), asked);
     }
-    assert_eq!(names.0.names.lock().len(), NAMES_MAX);
-    let asked = servers.asked();
-    assert_eq!(names.addresses("own.example").await, Ok(addresses(1)));
-    assert_eq!(servers.asked(), asked);
 }
 
 #[tokio::test(start_paused = true)]

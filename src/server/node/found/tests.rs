@@ -107,36 +107,40 @@ async fn founds(net: MemoryNet, node: NodeId, greeting: Greeting, join: Vec<Stri
     may.is_ok()
 }
 
-#[tokio::test(start_paused = true)]
-async fn nodes_that_are_told_at_the_same_time_found_at_most_one_cluster() {
-    let mut founded_none = 0;
-    for seed in 0..200 {
-        let mut random = StdRng::seed_from_u64(seed);
-        let net = MemoryNet::default();
-        let nodes: Vec<NodeId> = vec![1, 2, 3];
-        let greetings: Vec<Greeting> = nodes.iter().map(|node| greeting(*node)).collect();
-        let join: Vec<String> = nodes.iter().map(|node| address(*node).to_string()).collect();
-        let doors: Vec<_> = nodes
-            .iter()
-            .zip(&greetings)
-            .map(|(node, greeting)| Greeter::start(net.listen(address(*node)), greeting.clone()))
-            .collect();
-        let founds = nodes.iter().zip(&greetings).map(|(node, greeting)| {
-            let delay = Duration::from_millis(random.random_range(0..3) * random.random_range(0..400));
-            tokio::spawn(founds(net.clone(), *node, greeting.clone(), join.clone(), delay))
-        });
-        let founds: Vec<bool> = join_all(founds)
-            .await
-            .into_iter()
-            .map(|founds| founds.expect("no panic"))
-            .collect();
-        let founded = founds.iter().filter(|founded| **founded).count();
-        assert!(founded <= 1, "seed {seed}: {founded} clusters");
-        founded_none += usize::from(founded == 0);
-        drop(doors);
+mod long {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn nodes_that_are_told_at_the_same_time_found_at_most_one_cluster() {
+        let mut founded_none = 0;
+        for seed in 0..200 {
+            let mut random = StdRng::seed_from_u64(seed);
+            let net = MemoryNet::default();
+            let nodes: Vec<NodeId> = vec![1, 2, 3];
+            let greetings: Vec<Greeting> = nodes.iter().map(|node| greeting(*node)).collect();
+            let join: Vec<String> = nodes.iter().map(|node| address(*node).to_string()).collect();
+            let doors: Vec<_> = nodes
+                .iter()
+                .zip(&greetings)
+                .map(|(node, greeting)| Greeter::start(net.listen(address(*node)), greeting.clone()))
+                .collect();
+            let founds = nodes.iter().zip(&greetings).map(|(node, greeting)| {
+                let delay = Duration::from_millis(random.random_range(0..3) * random.random_range(0..400));
+                tokio::spawn(founds(net.clone(), *node, greeting.clone(), join.clone(), delay))
+            });
+            let founds: Vec<bool> = join_all(founds)
+                .await
+                .into_iter()
+                .map(|founds| founds.expect("no panic"))
+                .collect();
+            let founded = founds.iter().filter(|founded| **founded).count();
+            assert!(founded <= 1, "seed {seed}: {founded} clusters");
+            founded_none += usize::from(founded == 0);
+            drop(doors);
+        }
+        assert!(
+            founded_none < 20,
+            "{founded_none} of 200 times no node founded a cluster"
+        );
     }
-    assert!(
-        founded_none < 20,
-        "{founded_none} of 200 times no node founded a cluster"
-    );
 }

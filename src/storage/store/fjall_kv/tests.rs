@@ -12,7 +12,6 @@ use super::creation::Creation;
 use super::*;
 use crate::store::BACKLOG_FULL;
 
-mod damage;
 mod removed;
 
 const ROWS: u64 = 2_000;
@@ -104,61 +103,6 @@ fn expect_same(kv: &dyn ReadKv, model: &Model) {
             let found = kv.get(table, &key).expect("readable");
             assert_eq!(found.as_deref(), model.get(&(table, key)).map(Vec::as_slice));
         }
-    }
-}
-
-proptest! {
-    #![proptest_config(ProptestConfig { cases: 12, max_shrink_iters: 30, ..ProptestConfig::default() })]
-
-    #[test]
-    fn the_store_and_its_views_are_ordered_maps(steps in steps()) {
-        let directory = tempfile::tempdir().expect("a temporary directory");
-        let (mut kv, mut model, mut view) = (opened(directory.path()), Model::new(), None);
-        for step in steps {
-            match step {
-                Step::Commit(writes) => {
-                    for Write { table, key, value } in writes.clone() {
-                        match value {
-                            Some(value) => model.insert((table, key), value),
-                            None => model.remove(&(table, key)),
-                        };
-                    }
-                    kv.commit(writes).expect("there is room");
-                }
-                Step::Save => kv.contents.save(false).expect("there is room"),
-                Step::Flush => kv.flush().expect("there is room"),
-                Step::Rewrite => kv.give_back(u64::MAX).expect("there is room"),
-                Step::View => view = Some((kv.view(), model.clone())),
-                Step::Restart => {
-                    drop((view.take(), kv));
-                    kv = opened(directory.path());
-                }
-            }
-            expect_same(&kv, &model);
-            let whole = kv.scan(Table::State, &[], &[99], usize::MAX).expect("readable");
-            assert!((1..4).all(|skipped_max| removed::in_steps(&kv, Table::State, skipped_max).0 == whole));
-            if let Some((view, model)) = &view {
-                expect_same(view.as_ref(), model);
-            }
-        }
-    }
-}
-
-#[test]
-fn a_flush_that_breaks_off_after_any_table_leaves_all_tables_together() {
-    for broken in Table::ALL {
-        let directory = tempfile::tempdir().expect("a temporary directory");
-        let kv = opened(directory.path());
-        kv.commit(everywhere(1)).expect("there is room");
-        kv.flush().expect("there is room");
-        let files = kv.contents.tables[broken as usize].path().join("tables");
-        std::fs::rename(&files, directory.path().join("aside")).expect("it is there");
-        kv.commit(everywhere(2)).expect("it is only in memory");
-        let error = kv.flush().expect_err("no file can be made");
-        assert_eq!(kv.commit(everywhere(3)), Err(error));
-        drop(kv);
-        std::fs::rename(directory.path().join("aside"), &files).expect("it is there");
-        assert_eq!(values(&opened(directory.path())), [Some(2); 5], "{broken:?}");
     }
 }
 
@@ -383,42 +327,103 @@ fn release_0_1_0_and_this_one_can_take_turns() {
     assert_eq!(values(&opened(directory.path())), [Some(4); 5]);
 }
 
-#[test]
-fn an_interrupted_creation_starts_again_and_a_complete_store_is_kept() {
-    let directory = tempfile::tempdir().expect("a temporary directory");
-    let path = directory.path().join("state");
-    let open = || FjallKv::open_sized(&path, StoreMemory::of_cache(1 << 20), 100);
-    drop(open().expect("it is created"));
-    let names = || {
-        let files = std::fs::read_dir(&path).expect("it is there");
-        let mut names: Vec<PathBuf> = files.map(|file| file.expect("readable").path()).collect();
-        names.sort();
-        names
-    };
-    let whole = names();
-    assert!(whole.len() > 2, "{whole:?}");
-    for kept in 0..=whole.len() {
-        // The state after a kill: the mark, and only some of the files.
-        drop(Creation::begin(&directory.path().join("other")).expect("writable"));
-        std::fs::rename(
-            directory.path().join("other.unfinished"),
-            path.with_extension("unfinished"),
-        )
-        .expect("free");
-        for file in names().into_iter().skip(kept) {
-            let removed = if file.is_dir() {
-                std::fs::remove_dir_all(&file)
-            } else {
-                std::fs::remove_file(&file)
-            };
-            removed.expect("it was there");
+mod long {
+    mod damage;
+
+    use super::*;
+
+    proptest! {
+        #![proptest_config(ProptestConfig { cases: 12, max_shrink_iters: 30, ..ProptestConfig::default() })]
+
+        #[test]
+        fn the_store_and_its_views_are_ordered_maps(steps in steps()) {
+            let directory = tempfile::tempdir().expect("a temporary directory");
+            let (mut kv, mut model, mut view) = (opened(directory.path()), Model::new(), None);
+            for step in steps {
+                match step {
+                    Step::Commit(writes) => {
+                        for Write { table, key, value } in writes.clone() {
+                            match value {
+                                Some(value) => model.insert((table, key), value),
+                                None => model.remove(&(table, key)),
+                            };
+                        }
+                        kv.commit(writes).expect("there is room");
+                    }
+                    Step::Save => kv.contents.save(false).expect("there is room"),
+                    Step::Flush => kv.flush().expect("there is room"),
+                    Step::Rewrite => kv.give_back(u64::MAX).expect("there is room"),
+                    Step::View => view = Some((kv.view(), model.clone())),
+                    Step::Restart => {
+                        drop((view.take(), kv));
+                        kv = opened(directory.path());
+                    }
+                }
+                expect_same(&kv, &model);
+                let whole = kv.scan(Table::State, &[], &[99], usize::MAX).expect("readable");
+                assert!((1..4).all(|skipped_max| removed::in_steps(&kv, Table::State, skipped_max).0 == whole));
+                if let Some((view, model)) = &view {
+                    expect_same(view.as_ref(), model);
+                }
+            }
         }
-        let kv = open().unwrap_or_else(|error| panic!("{kept} files were there: {error}"));
-        kv.commit(vec![write(1, Some(vec![7]))]).expect("there is room");
-        drop(kv);
-        let kv = open().expect("it opens again");
-        let row = kv.get(Table::Task, &1_u64.to_be_bytes()).expect("readable");
-        assert_eq!(row.as_deref(), Some(&[7][..]), "a complete store is kept");
+    }
+
+    #[test]
+    fn a_flush_that_breaks_off_after_any_table_leaves_all_tables_together() {
+        for broken in Table::ALL {
+            let directory = tempfile::tempdir().expect("a temporary directory");
+            let kv = opened(directory.path());
+            kv.commit(everywhere(1)).expect("there is room");
+            kv.flush().expect("there is room");
+            let files = kv.contents.tables[broken as usize].path().join("tables");
+            std::fs::rename(&files, directory.path().join("aside")).expect("it is there");
+            kv.commit(everywhere(2)).expect("it is only in memory");
+            let error = kv.flush().expect_err("no file can be made");
+            assert_eq!(kv.commit(everywhere(3)), Err(error));
+            drop(kv);
+            std::fs::rename(directory.path().join("aside"), &files).expect("it is there");
+            assert_eq!(values(&opened(directory.path())), [Some(2); 5], "{broken:?}");
+        }
+    }
+
+    #[test]
+    fn an_interrupted_creation_starts_again_and_a_complete_store_is_kept() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let path = directory.path().join("state");
+        let open = || FjallKv::open_sized(&path, StoreMemory::of_cache(1 << 20), 100);
+        drop(open().expect("it is created"));
+        let names = || {
+            let files = std::fs::read_dir(&path).expect("it is there");
+            let mut names: Vec<PathBuf> = files.map(|file| file.expect("readable").path()).collect();
+            names.sort();
+            names
+        };
+        let whole = names();
+        assert!(whole.len() > 2, "{whole:?}");
+        for kept in 0..=whole.len() {
+            // The state after a kill: the mark, and only some of the files.
+            drop(Creation::begin(&directory.path().join("other")).expect("writable"));
+            std::fs::rename(
+                directory.path().join("other.unfinished"),
+                path.with_extension("unfinished"),
+            )
+            .expect("free");
+            for file in names().into_iter().skip(kept) {
+                let removed = if file.is_dir() {
+                    std::fs::remove_dir_all(&file)
+                } else {
+                    std::fs::remove_file(&file)
+                };
+                removed.expect("it was there");
+            }
+            let kv = open().unwrap_or_else(|error| panic!("{kept} files were there: {error}"));
+            kv.commit(vec![write(1, Some(vec![7]))]).expect("there is room");
+            drop(kv);
+            let kv = open().expect("it opens again");
+            let row = kv.get(Table::Task, &1_u64.to_be_bytes()).expect("readable");
+            assert_eq!(row.as_deref(), Some(&[7][..]), "a complete store is kept");
+        }
     }
 }
 

@@ -181,7 +181,10 @@ fn a_table_that_lacks_a_commit_is_refused() {
 
 mod caches;
 mod schedules;
-mod stress;
+
+mod long {
+    mod stress;
+}
 
 #[test]
 fn exactly_the_tasks_that_are_asked_for_are_prepared_however_dense_they_are() {

@@ -348,37 +348,41 @@ async fn an_install_waits_for_a_store_that_is_behind_but_not_for_good() {
     }
 }
 
-#[tokio::test]
-async fn an_interrupted_install_is_finished_at_the_next_start() {
-    let from = source();
-    let chunks = chunks_of(&from, 9);
-    for commits in 0..80 {
-        let to = Node::new();
-        to.put(&[(Table::State, key(Table::State, GROUP, b"old"), b"old".to_vec())], 1);
-        let snapshot = send(&chunks, &to).expect("complete");
-        let failing = FailingKv {
-            kv: to.kv.clone(),
-            left: commits.into(),
-            behind: 0.into(),
-        };
-        let store = Arc::new(GroupStore::unchecked(Arc::new(failing), groups(), GROUP));
-        let is_installed = store.install(&snapshot, &threads()).await.is_ok();
-        drop((store, snapshot));
-        resume(&to.kv, groups(), GROUP, &to.spools, &threads())
-            .await
-            .expect("the spool is whole");
-        let (_, found) = GroupStore::open(to.kv.clone(), groups(), GROUP).expect("undamaged");
-        // If the install fails at its first commit, the old state remains. Otherwise the new one is complete.
-        let expected = if commits == 0 { meta(1) } else { meta(9) };
-        assert_eq!(found, expected, "cut after {commits} commits");
-        if commits > 0 {
-            assert!(to.rows() == from.rows(), "cut after {commits} commits");
+mod long {
+    use super::*;
+
+    #[tokio::test]
+    async fn an_interrupted_install_is_finished_at_the_next_start() {
+        let from = source();
+        let chunks = chunks_of(&from, 9);
+        for commits in 0..80 {
+            let to = Node::new();
+            to.put(&[(Table::State, key(Table::State, GROUP, b"old"), b"old".to_vec())], 1);
+            let snapshot = send(&chunks, &to).expect("complete");
+            let failing = FailingKv {
+                kv: to.kv.clone(),
+                left: commits.into(),
+                behind: 0.into(),
+            };
+            let store = Arc::new(GroupStore::unchecked(Arc::new(failing), groups(), GROUP));
+            let is_installed = store.install(&snapshot, &threads()).await.is_ok();
+            drop((store, snapshot));
+            resume(&to.kv, groups(), GROUP, &to.spools, &threads())
+                .await
+                .expect("the spool is whole");
+            let (_, found) = GroupStore::open(to.kv.clone(), groups(), GROUP).expect("undamaged");
+            // If the install fails at its first commit, the old state remains. Otherwise the new one is complete.
+            let expected = if commits == 0 { meta(1) } else { meta(9) };
+            assert_eq!(found, expected, "cut after {commits} commits");
+            if commits > 0 {
+                assert!(to.rows() == from.rows(), "cut after {commits} commits");
+            }
+            if is_installed {
+                return;
+            }
         }
-        if is_installed {
-            return;
-        }
+        panic!("the install did not finish within the tested number of commits");
     }
-    panic!("the install did not finish within the tested number of commits");
 }
 
 #[tokio::test]

@@ -1,13 +1,15 @@
 //! The checker is checked: histories whose verdict is known, agreement with a slow and obvious checker, and random
 //! good histories that are broken on purpose.
 
+mod long {
+    mod at_random;
+}
+
 use super::api::State;
 use super::{
     Call, Content, DELETED, Dues, Histories, NOT_FOUND, OPERATIONS_MAX, OUTDATED, Operation, Outcome, PAST, Revision,
     TAKEN, Task,
 };
-
-mod at_random;
 
 const ABSENT: Outcome = Outcome::Refused(NOT_FOUND);
 const CONFLICT: Outcome = Outcome::Refused(TAKEN);

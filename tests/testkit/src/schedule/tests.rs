@@ -25,27 +25,31 @@ fn the_calendar_is_right() {
     }
 }
 
-#[test]
-fn clocks_show_what_the_zone_database_says() {
-    for name in [
-        "UTC",
-        "Asia/Shanghai",
-        "Asia/Tokyo",
-        "Asia/Kolkata",
-        "Asia/Kathmandu",
-        "America/Phoenix",
-        "Europe/Berlin",
-        "Europe/Paris",
-        "Europe/London",
-        "America/New_York",
-        "America/Los_Angeles",
-    ] {
-        let (ours, known) = (Zone::named(name).expect("known"), TimeZone::get(name).expect("a zone"));
-        // Each half hour from 2007 to 2037, and the second before it.
-        for half_hour in 1_167_609_600 / 1_800..2_145_916_800 / 1_800 {
-            for at in [half_hour * 1_800 - 1, half_hour * 1_800] {
-                let offset = known.to_offset(Timestamp::from_second(at).expect("in range"));
-                assert_eq!(ours.offset(at), i64::from(offset.seconds()), "{name} at {at}");
+mod long {
+    use super::*;
+
+    #[test]
+    fn clocks_show_what_the_zone_database_says() {
+        for name in [
+            "UTC",
+            "Asia/Shanghai",
+            "Asia/Tokyo",
+            "Asia/Kolkata",
+            "Asia/Kathmandu",
+            "America/Phoenix",
+            "Europe/Berlin",
+            "Europe/Paris",
+            "Europe/London",
+            "America/New_York",
+            "America/Los_Angeles",
+        ] {
+            let (ours, known) = (Zone::named(name).expect("known"), TimeZone::get(name).expect("a zone"));
+            // Each half hour from 2007 to 2037, and the second before it.
+            for half_hour in 1_167_609_600 / 1_800..2_145_916_800 / 1_800 {
+                for at in [half_hour * 1_800 - 1, half_hour * 1_800] {
+                    let offset = known.to_offset(Timestamp::from_second(at).expect("in range"));
+                    assert_eq!(ours.offset(at), i64::from(offset.seconds()), "{name} at {at}");
+                }
             }
         }
     }

@@ -519,7 +519,10 @@ fn a_long_notice_fits_each_chat_and_keeps_its_repair_and_its_escapes() {
     }
 }
 
-proptest! {
+mod long {
+    use super::*;
+
+    proptest! {
     #![proptest_config(ProptestConfig { cases: 32, rng_seed: proptest::test_runner::RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
     #[test]
@@ -542,5 +545,6 @@ proptest! {
         chat.pass(8 * HOUR, &[]);
         prop_assert!(chat.log.troubles.is_empty());
         prop_assert!(chat.notices.is_empty() || chat.last().contains("No incident is open"));
+    }
     }
 }

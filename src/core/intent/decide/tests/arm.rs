@@ -173,27 +173,31 @@ fn a_restart_needs_a_countdown() {
     assert!(matches!(refused, Err(Rejection::Invalid(invalid)) if invalid.field() == Some("schedule.after")));
 }
 
-proptest! {
-    /// Calls that never leave a minute of quiet, and a dispatcher that is always one call late.
-    #[test]
-    fn max_wait_bounds_each_series_and_loses_no_run(calls in proptest::collection::vec((1..MINUTE, 0..2_u8), 1..120)) {
-        let max_wait_ms = 3 * MINUTE;
-        let (mut leader, mut ids, mut since_ms) = (Leader::new(), BTreeSet::new(), NOW);
-        leader.write(restart("0", Some(max_wait_ms))).expect("created");
-        for (pause_ms, name) in calls {
-            let due_ms = leader.state().next_due_ms.expect("armed");
-            leader.now_ms += pause_ms;
-            leader.write(restart(&name.to_string(), Some(max_wait_ms))).expect("restarted");
-            let (state, now_ms) = (leader.state(), leader.now_ms);
-            if due_ms <= now_ms + xcron_types::limits::TOUCH_BEFORE_MS {
-                prop_assert_eq!(state.live.first().map(|live| live.fire.due_ms), Some(due_ms));
-                prop_assert!(ids.insert(FireKey::scheduled(due_ms).id(key(), state.revision).to_string()));
-                leader.attempt(OK);
-                since_ms = now_ms;
+mod long {
+    use super::*;
+
+    proptest! {
+        /// Calls that never leave a minute of quiet, and a dispatcher that is always one call late.
+        #[test]
+        fn max_wait_bounds_each_series_and_loses_no_run(calls in proptest::collection::vec((1..MINUTE, 0..2_u8), 1..120)) {
+            let max_wait_ms = 3 * MINUTE;
+            let (mut leader, mut ids, mut since_ms) = (Leader::new(), BTreeSet::new(), NOW);
+            leader.write(restart("0", Some(max_wait_ms))).expect("created");
+            for (pause_ms, name) in calls {
+                let due_ms = leader.state().next_due_ms.expect("armed");
+                leader.now_ms += pause_ms;
+                leader.write(restart(&name.to_string(), Some(max_wait_ms))).expect("restarted");
+                let (state, now_ms) = (leader.state(), leader.now_ms);
+                if due_ms <= now_ms + xcron_types::limits::TOUCH_BEFORE_MS {
+                    prop_assert_eq!(state.live.first().map(|live| live.fire.due_ms), Some(due_ms));
+                    prop_assert!(ids.insert(FireKey::scheduled(due_ms).id(key(), state.revision).to_string()));
+                    leader.attempt(OK);
+                    since_ms = now_ms;
+                }
+                prop_assert_eq!(state.next_due_ms, Some((now_ms + MINUTE).min(since_ms + max_wait_ms)));
             }
-            prop_assert_eq!(state.next_due_ms, Some((now_ms + MINUTE).min(since_ms + max_wait_ms)));
+            let counts = leader.state().counts;
+            prop_assert_eq!((counts.delivered, counts.total()), (ids.len() as u64, ids.len() as u64));
         }
-        let counts = leader.state().counts;
-        prop_assert_eq!((counts.delivered, counts.total()), (ids.len() as u64, ids.len() as u64));
     }
 }

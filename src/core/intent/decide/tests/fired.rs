@@ -297,39 +297,43 @@ fn a_verdict_is_not_applied_under_another_leadership() {
     );
 }
 
-proptest! {
-    /// The model knows what has left, which the state does not always.
-    #[test]
-    fn no_and_yes_are_true_of_any_past_of_one_run(steps in proptest::collection::vec(0..8_u8, 0..50)) {
-        let mut leader = Leader::with_order();
-        let (mut has_left, mut has_response) = (false, false);
-        for (number, step) in steps.into_iter().enumerate() {
-            match step {
-                0..=2 => leader.attempt(REFUSED),
-                3 => {
-                    has_left = true;
-                    leader.attempt(TIMEOUT);
-                }
-                4 => {
-                    (has_left, has_response) = (true, true);
-                    leader.attempt(Reason::Http(503));
-                }
-                5 => {
-                    has_left = true;
-                    leader.report(OK);
-                    leader.fail_over();
-                }
-                6 => leader.fail_over(),
-                _ => {
-                    let patch = Intent::Patch(format!(r#"{{"name":"{number}"}}"#), Condition::None);
-                    leader.write(patch).expect("updated");
+mod long {
+    use super::*;
+
+    proptest! {
+        /// The model knows what has left, which the state does not always.
+        #[test]
+        fn no_and_yes_are_true_of_any_past_of_one_run(steps in proptest::collection::vec(0..8_u8, 0..50)) {
+            let mut leader = Leader::with_order();
+            let (mut has_left, mut has_response) = (false, false);
+            for (number, step) in steps.into_iter().enumerate() {
+                match step {
+                    0..=2 => leader.attempt(REFUSED),
+                    3 => {
+                        has_left = true;
+                        leader.attempt(TIMEOUT);
+                    }
+                    4 => {
+                        (has_left, has_response) = (true, true);
+                        leader.attempt(Reason::Http(503));
+                    }
+                    5 => {
+                        has_left = true;
+                        leader.report(OK);
+                        leader.fail_over();
+                    }
+                    6 => leader.fail_over(),
+                    _ => {
+                        let patch = Intent::Patch(format!(r#"{{"name":"{number}"}}"#), Condition::None);
+                        leader.write(patch).expect("updated");
+                    }
                 }
             }
-        }
-        match leader.delete() {
-            Fired::No => prop_assert!(!has_left),
-            Fired::Yes => prop_assert!(has_response),
-            Fired::Maybe => prop_assert!(has_left || leader.unrecorded_to_ms >= DUE),
+            match leader.delete() {
+                Fired::No => prop_assert!(!has_left),
+                Fired::Yes => prop_assert!(has_response),
+                Fired::Maybe => prop_assert!(has_left || leader.unrecorded_to_ms >= DUE),
+            }
         }
     }
 }

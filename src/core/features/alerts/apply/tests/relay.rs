@@ -229,38 +229,42 @@ impl Cluster {
     }
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(54), ..ProptestConfig::default() })]
+mod long {
+    use super::*;
 
-    #[test]
-    fn every_failure_is_in_exactly_one_message_of_each_channel(
-        steps in prop::collection::vec((0..5_u8, 0..2_usize, prop::option::of(0..3_u8), any::<Index>()), 0..120),
-    ) {
-        let (mut cluster, mut failures) = (Cluster::new(), 0);
-        for (step, which, lost, old) in steps {
-            match step {
-                0 => {
-                    run(&mut cluster.groups[which], "t", &[500]);
-                    failures += 1;
+    proptest! {
+        #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(54), ..ProptestConfig::default() })]
+
+        #[test]
+        fn every_failure_is_in_exactly_one_message_of_each_channel(
+            steps in prop::collection::vec((0..5_u8, 0..2_usize, prop::option::of(0..3_u8), any::<Index>()), 0..120),
+        ) {
+            let (mut cluster, mut failures) = (Cluster::new(), 0);
+            for (step, which, lost, old) in steps {
+                match step {
+                    0 => {
+                        run(&mut cluster.groups[which], "t", &[500]);
+                        failures += 1;
+                    }
+                    1 => drop(cluster.forward(which, lost)),
+                    2 => drop(cluster.send(which, lost)),
+                    3 if !cluster.proposed.is_empty() => {
+                        let (group, op) = old.get(&cluster.proposed).clone();
+                        apply(&mut cluster.groups[group], op);
+                    }
+                    _ => drop(cluster.groups[which].apply(Op::Lead { node: 1 })),
                 }
-                1 => drop(cluster.forward(which, lost)),
-                2 => drop(cluster.send(which, lost)),
-                3 if !cluster.proposed.is_empty() => {
-                    let (group, op) = old.get(&cluster.proposed).clone();
-                    apply(&mut cluster.groups[group], op);
-                }
-                _ => drop(cluster.groups[which].apply(Op::Lead { node: 1 })),
             }
+            for which in [0, 0, 1, 1] {
+                cluster.forward(which, None);
+            }
+            for (which, channel) in ["chat", "mail"].into_iter().enumerate() {
+                cluster.send(which, None);
+                cluster.send(which, None);
+                let messages = cluster.received.get(channel).into_iter().flat_map(BTreeMap::values);
+                prop_assert_eq!(messages.map(EventDigest::total).sum::<u64>(), failures);
+            }
+            prop_assert!(cluster.groups.iter().all(|group| group.rows::<Outbox>().is_empty()));
         }
-        for which in [0, 0, 1, 1] {
-            cluster.forward(which, None);
-        }
-        for (which, channel) in ["chat", "mail"].into_iter().enumerate() {
-            cluster.send(which, None);
-            cluster.send(which, None);
-            let messages = cluster.received.get(channel).into_iter().flat_map(BTreeMap::values);
-            prop_assert_eq!(messages.map(EventDigest::total).sum::<u64>(), failures);
-        }
-        prop_assert!(cluster.groups.iter().all(|group| group.rows::<Outbox>().is_empty()));
     }
 }

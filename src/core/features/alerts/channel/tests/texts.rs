@@ -146,34 +146,38 @@ fn hostile_message() -> impl Strategy<Value = AlertMessage> {
         .prop_map(message)
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig {
-        cases: 48,
-        rng_seed: RngSeed::Fixed(37),
-        failure_persistence: None,
-        max_shrink_iters: 0,
-        ..ProptestConfig::default()
-    })]
+mod long {
+    use super::*;
 
-    #[test]
-    fn users_text_stays_text_and_fits_every_service(message in hostile_message()) {
-        let limits = [4_000, 9_000, 9_000, 2_048, 32 << 10, 32 << 10, 32 << 10, 4_000, 1_980];
-        for ((_, kind), limit) in ChannelKind::ALL.into_iter().zip(limits) {
-            let Rendered { title, text } = render(&message, kind, Some(DASHBOARD));
-            prop_assert!(text.len() <= limit, "{kind}: {}", text.len());
-            prop_assert!(!title.contains(is_control) && text.starts_with(&title), "{title:?}");
-            prop_assert!(!text.contains(|c| is_control(c) && c != '\n'), "{text:?}");
-            prop_assert!(!text.contains("\nBcc"), "{text}");
-            prop_assert!(text.contains("\nhttps://xcron.example/tasks/"), "{text}");
-            if kind == ChannelKind::Email {
-                continue;
+    proptest! {
+        #![proptest_config(ProptestConfig {
+            cases: 48,
+            rng_seed: RngSeed::Fixed(37),
+            failure_persistence: None,
+            max_shrink_iters: 0,
+            ..ProptestConfig::default()
+        })]
+
+        #[test]
+        fn users_text_stays_text_and_fits_every_service(message in hostile_message()) {
+            let limits = [4_000, 9_000, 9_000, 2_048, 32 << 10, 32 << 10, 32 << 10, 4_000, 1_980];
+            for ((_, kind), limit) in ChannelKind::ALL.into_iter().zip(limits) {
+                let Rendered { title, text } = render(&message, kind, Some(DASHBOARD));
+                prop_assert!(text.len() <= limit, "{kind}: {}", text.len());
+                prop_assert!(!title.contains(is_control) && text.starts_with(&title), "{title:?}");
+                prop_assert!(!text.contains(|c| is_control(c) && c != '\n'), "{text:?}");
+                prop_assert!(!text.contains("\nBcc"), "{text}");
+                prop_assert!(text.contains("\nhttps://xcron.example/tasks/"), "{text}");
+                if kind == ChannelKind::Email {
+                    continue;
+                }
+                let own_link = |line: &&str| line.starts_with("https://xcron.example/tasks/") && !line.contains([' ', '<', '@']);
+                let rest = text.lines().filter(|line| !own_link(line)).collect::<Vec<_>>().join("\n").to_lowercase();
+                for live in ["<", ">", "@", "://", "www.", "]("] {
+                    prop_assert!(!rest.contains(live), "{kind}: {live} in {rest}");
+                }
+                prop_assert!(kind != ChannelKind::Slack || !rest.replace("&amp;", "").contains('&'), "{rest}");
             }
-            let own_link = |line: &&str| line.starts_with("https://xcron.example/tasks/") && !line.contains([' ', '<', '@']);
-            let rest = text.lines().filter(|line| !own_link(line)).collect::<Vec<_>>().join("\n").to_lowercase();
-            for live in ["<", ">", "@", "://", "www.", "]("] {
-                prop_assert!(!rest.contains(live), "{kind}: {live} in {rest}");
-            }
-            prop_assert!(kind != ChannelKind::Slack || !rest.replace("&amp;", "").contains('&'), "{rest}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The chat's last word stays true, and all work has a chat. `tests/it/judge/chats.rs` checks that on random histories.
+//! The chat's last word stays true, and all work has a chat. `tests/it/campaign/judge/chats.rs` checks that on random histories.
 
 use super::*;
 use crate::access::{Token, TokenDigest};

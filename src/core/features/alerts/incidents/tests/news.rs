@@ -1,4 +1,4 @@
-//! Each notice names what is new, and its counts and ages are true. `tests/it/judge/crowds.rs` checks that on random
+//! Each notice names what is new, and its counts and ages are true. `tests/it/campaign/judge/crowds.rs` checks that on random
 //! histories.
 
 use super::*;

@@ -1,0 +1,3 @@
+//! Campaigns that take too long for the gate. `scripts/full.sh campaigns` runs them.
+
+mod judge;
