@@ -225,6 +225,9 @@ mod tests {
     #[tokio::test]
     async fn lsof_finds_the_client_but_does_not_take_the_servers_end_for_it() {
         if !std::path::Path::new(LSOF).exists() {
+            // Directly to stderr, because the output of a passed test is not shown.
+            let line = format!("NOT RUN: finding a client's account: needs {LSOF} (doc/design/contributing.md)\n");
+            drop(std::io::Write::write_all(&mut std::io::stderr(), line.as_bytes()));
             return;
         }
         let ([client, _accepted], account) = connect("127.0.0.1:0", "127.0.0.1").await;

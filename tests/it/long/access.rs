@@ -1,5 +1,6 @@
 //! Who may do what on a real cluster: tokens are made on one node, and hold on all. TLS of the API, with the commands as its clients.
 
+mod secrets;
 mod secured;
 
 use std::fs;

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use crate::harness::client::Client;
 use crate::harness::command::ends;
 use crate::harness::eventually;
+use crate::harness::namespace::not_run;
 use crate::harness::node::{Node, Place};
 use crate::harness::sink::Sink;
 
@@ -61,9 +62,8 @@ async fn a_proxys_client_is_refused_what_the_owner_gets() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn another_account_reads_tasks_but_no_secrets() {
-    // Only root can act as another account.
     if !rustix::process::geteuid().is_root() {
-        return;
+        return not_run("a request from another account", "needs root");
     }
     let place = Place::new();
     let node = start(&place).await;
