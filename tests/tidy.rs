@@ -7,6 +7,8 @@ mod circles;
 mod code;
 #[path = "tidy/pages.rs"]
 mod pages;
+#[path = "tidy/parts.rs"]
+mod parts;
 #[path = "tidy/rules.rs"]
 mod rules;
 

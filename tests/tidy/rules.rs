@@ -175,6 +175,7 @@ pub fn check_rust(path: &str, text: &str) -> Vec<String> {
         &mut found,
     );
     imports(&product, &mut found);
+    module_names(path, &code, &mut found);
     // The simulation numbers its nodes from 0.
     if path.starts_with("src/") {
         node_ids(&product, &mut found);
@@ -300,6 +301,40 @@ fn imports(product: &str, found: &mut Vec<(usize, String)>) {
             found.push((number + 1, "an import begins with crate::, not with super::".to_owned()));
         }
     }
+}
+
+/// The gate selects tests by a part of their path, so its filter `long::` would also match a module `too_long`.
+fn module_names(path: &str, code: &str, found: &mut Vec<(usize, String)>) {
+    let filter_start = if path.starts_with("tests/it/") {
+        "default-filter = \"kind(test) & test("
+    } else {
+        "default-filter = \"not kind(test) & test("
+    };
+    let selecting_names: Vec<&str> = include_str!("../../.config/nextest.toml")
+        .lines()
+        .filter_map(|line| line.strip_prefix(filter_start)?.split("::").next())
+        .collect();
+
+    for (number, line) in code.lines().enumerate() {
+        let Some(name) = declared_module(line) else { continue };
+        for selecting in &selecting_names {
+            if name != *selecting && name.ends_with(selecting) {
+                found.push((
+                    number + 1,
+                    format!("the gate would take {name} for {selecting}: rename it"),
+                ));
+            }
+        }
+    }
+}
+
+/// The name in a line such as `pub mod a;` or `mod a {`.
+pub fn declared_module(line: &str) -> Option<&str> {
+    let mut words = line.split_whitespace().skip_while(|word| word.starts_with("pub"));
+    if words.next()? != "mod" {
+        return None;
+    }
+    Some(words.next()?.trim_end_matches(';'))
 }
 
 /// Public types of the same name in different files, as `Name: file, file`. `texts` has path and text of each file.
