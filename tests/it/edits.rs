@@ -19,7 +19,7 @@ mod tasks;
 
 mod long {
     mod bulk;
-    mod every_state;
+    pub mod every_state;
     mod revisions;
     mod run_body;
 }

@@ -8,7 +8,7 @@ use rand::rngs::StdRng;
 use xcron_types::json::merge::merge;
 use xcron_types::v1::TaskSpec;
 
-use super::every_state::populate;
+use super::long::every_state::populate;
 use super::*;
 use crate::harness::random;
 

@@ -50,7 +50,7 @@ fn random_task(random: &mut StdRng, sink: &Sink, schedule: &Value, receiver: &st
 }
 
 /// Creates a task and its twin for each schedule and receiver, and lets them reach their states. Returns the tasks' ids.
-pub(super) async fn populate(shop: &Shop, random: &mut StdRng) -> Vec<String> {
+pub(in crate::edits) async fn populate(shop: &Shop, random: &mut StdRng) -> Vec<String> {
     let mut ids = Vec::new();
     for schedule in schedules() {
         for receiver in RECEIVERS {
