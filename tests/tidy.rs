@@ -511,6 +511,14 @@ fn only_the_core_names_a_marker() {
 }
 
 #[test]
+fn a_reader_asks_for_all_open_failures() {
+    let sample = "fn f() { state.failures.recent(); }";
+
+    breaks("src/core/form/show.rs", sample, "overlooks some open failures");
+    passes("src/core/apply/fire.rs", sample);
+}
+
+#[test]
 fn a_path_of_one_machine_is_found() {
     for place in [
         concat!("/ho", "me/me/x"),

@@ -14,7 +14,6 @@ mod due_index_matches_tasks;
 mod durable_creates;
 mod exact_schedule;
 mod explained;
-mod facets_match_tasks;
 mod facts;
 mod failures_alerted;
 mod fencing;
@@ -23,6 +22,7 @@ mod fixed_delay;
 mod full_accounting;
 mod healed;
 mod idempotent_create;
+mod index_terms_match_tasks;
 mod job_flow;
 mod linearizable;
 mod listed_runs;
@@ -78,7 +78,7 @@ pub const ALL: &[(&str, Check)] = &[
     (fencing::NAME, fencing::check),
     (replicas_agree::NAME, replicas_agree::check),
     (due_index_matches_tasks::NAME, due_index_matches_tasks::check),
-    (facets_match_tasks::NAME, facets_match_tasks::check),
+    (index_terms_match_tasks::NAME, index_terms_match_tasks::check),
     (explained::NAME, explained::check),
     (replays::NAME, replays::check),
     (low_water::NAME, low_water::check),

@@ -64,7 +64,7 @@ pub use greeter::{Greeter, Greeting, Peer};
 pub use hello::HelloRefusal;
 pub use metrics::Metrics;
 pub use offset::Offset;
-pub use remember::{LogMark, Remember};
+pub use remember::{LogMark, PeerProgressStore};
 pub use server::serve;
 pub use transport::{Dial, ListenPeers, PeerStream, TcpDial};
 
@@ -138,7 +138,7 @@ pub struct Local {
     pub entropy: Arc<dyn Entropy>,
     pub metrics: Arc<Metrics>,
     /// Remembers the progress of this node and of the others.
-    pub memory: Arc<dyn Remember>,
+    pub memory: Arc<dyn PeerProgressStore>,
 }
 
 impl Local {

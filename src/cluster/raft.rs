@@ -16,7 +16,7 @@
 //! - 557: a follower's next index can fall to its match index (`correct_progress`).
 //! - 489: a new leader asserts that its log is durable (`may_stand` waits for the disk).
 //! - 530: a candidate reads all unapplied entries (they are reported as applied).
-//! - 537, 543: bounds on applying unpersisted entries (not in 0.7.0; a leader with a hung disk steps down).
+//! - 537, 543: bounds on applying unpersisted entries (not in the pinned version; a leader with a hung disk steps down).
 //! - 511, 512: panic with pre-vote and priorities in term 0 (no priorities; term 0 is dropped).
 //! - RUSTSEC-2024-0437: recursion in protobuf 2 (no protobuf is parsed).
 //! - RUSTSEC-2025-0057: `fxhash` is unmaintained (hashes only member ids).

@@ -45,7 +45,7 @@ use xcron_core::forecast::exact::CountedMinutes;
 use xcron_core::intent::{Rejection, Request, Written};
 use xcron_core::quota::Exceeded;
 use xcron_core::reason::Reason;
-use xcron_core::secondary_index::{Facet, FoundBy};
+use xcron_core::secondary_index::{FoundBy, IndexTerm};
 use xcron_core::target::Target;
 use xcron_core::task::revisions::Revisions;
 use xcron_core::task::{TaskState, TaskView};
@@ -127,7 +127,7 @@ pub trait Tasks: Send + Sync + 'static {
     /// call, or with [`Consistency::Stale`] shortly before; different pages are of different moments.
     fn page(&self, from: Cursor, consistency: Consistency) -> BoxFuture<'_, CallResult<Page>>;
 
-    /// Reads some tasks of one group that have this facet, in the same order. The page may lack the latest changes.
+    /// Reads some tasks of one group that have this index term, in the same order. The page may lack the latest changes.
     fn find(&self, index: FoundBy, from: Cursor) -> BoxFuture<'_, CallResult<Page>>;
 
     /// The newest fires of a task with numbers below `before`, at most `limit`. A deleted task is not found.
@@ -145,12 +145,12 @@ pub trait Tasks: Send + Sync + 'static {
     /// Up to `limit` tasks in the order of their next dues, from `from` on and before `before_ms`. It may lack the latest changes.
     fn next_dues(&self, from: DueCursor, before_ms: u64, limit: usize) -> BoxFuture<'_, Upcoming>;
 
-    /// [`Self::page`] for the tasks of a namespace, with this facet if there is one. It spares the work for other tasks where it can, so
+    /// [`Self::page`] for the tasks of a namespace, with this index term if there is one. It spares the work for other tasks where it can, so
     /// the caller still checks each task.
     fn page_of<'r>(
         &'r self,
         namespace: &'r Namespace,
-        facet: Option<Facet>,
+        index_term: Option<IndexTerm>,
         from: Cursor,
         consistency: Consistency,
     ) -> BoxFuture<'r, CallResult<Page>>;

@@ -55,7 +55,7 @@ pub(crate) mod write;
 pub use crate::group::{GroupState, digest_of_row};
 pub use crate::view::View;
 pub use batch::Batch;
-pub use changes::{Changes, DueChange, FacetChange, IdChange, Tally};
+pub use changes::{Changes, DueChange, IdChange, IndexChange, Tally};
 pub use timers::{DueEntry, TimerKind, timers_of};
 pub(crate) use touched::LoadedTask;
 use touched::TaskChange;
@@ -107,7 +107,7 @@ impl<V: View> Batch<'_, V> {
             Op::ReplaceDelayed(replace, delay_ms) => self.replace(replace, *delay_ms),
             Op::Delete(delete) => self.delete(delete),
             Op::Claim(claim) => self.claim(claim),
-            Op::Settle(settle) => self.settle(settle),
+            Op::RecordAttempt(settle) => self.settle(settle),
             Op::Attempted(settle, captured) => self.record_attempt_and_response(settle, captured.as_deref()),
             Op::Job(op) => self.apply_job_op(op),
             Op::Alert(op) => self.alert(op),
@@ -191,7 +191,7 @@ impl<V: View> Batch<'_, V> {
             states: Vec::with_capacity(self.loaded_tasks.len()),
             ids: Vec::with_capacity(self.loaded_tasks.len()),
             dues: Vec::with_capacity(2 * self.loaded_tasks.len()),
-            facets: Vec::with_capacity(4 * self.loaded_tasks.len()),
+            index_terms: Vec::with_capacity(4 * self.loaded_tasks.len()),
             tally: self.tally,
             ..Changes::default()
         };

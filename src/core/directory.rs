@@ -33,6 +33,7 @@ use xcron_types::limits::{FLOWS_MAX, QUOTAS_MAX, TOKENS_MAX};
 
 mod alerting;
 mod flows;
+mod marking;
 mod marks;
 mod order;
 pub mod resource;
@@ -41,9 +42,8 @@ mod team;
 mod timed_pauses;
 
 pub use alerting::Conflict;
-pub use marks::{Followed, Lineage, Marks, Restored};
+pub use marks::{Followed, Lineage, Marks, Restored, RevokedToken};
 pub use order::EditLog;
-pub use revoked::RevokedToken;
 pub use team::Denied;
 
 /// Most removed nodes that are remembered. A further one replaces the oldest.

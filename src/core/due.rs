@@ -180,7 +180,7 @@ fn was_behind_replay(state: &TaskState, due_ms: u64) -> bool {
         .outcomes
         .iter()
         .filter(|ended| ended.fire.trigger.is_replay() && ended.attempts > 0);
-    state.extract.has_exclusive_jobs && replays.any(|ended| ended.at_ms >= due_ms)
+    state.definition_summary.has_exclusive_jobs && replays.any(|ended| ended.at_ms >= due_ms)
 }
 
 /// The time by which due times are judged: the wall clock without the delay of the task.

@@ -319,7 +319,7 @@ fn next(state: &TaskState, now_ms: u64, language: Language) -> String {
                 .into();
         }
         Some(due_ms) => due_ms,
-        None if state.extract.stays_pending => {
+        None if state.definition_summary.stays_pending => {
             return language
                 .t("No run is scheduled, but the task stays until it is deleted.")
                 .into();

@@ -226,7 +226,7 @@ fn line<'a>(task: &'a Task, state: &'a TaskState, known_at_ms: Option<u64>) -> R
         definition.schedule = once;
     }
     // A task whose schedule is over may still have open runs.
-    let life = if due_ms.is_some() || state.extract.stays_pending {
+    let life = if due_ms.is_some() || state.definition_summary.stays_pending {
         state.life
     } else if state.ledger.is_some() && (stored.bounds.runs_max == 0 || state.begun < stored.bounds.runs_max.into()) {
         // An import creates the task without a due time, so that its periods can still be run and its children can ask for them.

@@ -23,7 +23,7 @@ pub mod tracking;
 mod write;
 
 pub use entry::{EncodedOps, decode, join};
-pub use fire::{AttemptResult, Claim, FireRef, Reschedule, Settle, Skipped};
+pub use fire::{AttemptResult, Claim, FireRef, RecordAttempt, Reschedule, Skipped};
 pub use import::Import;
 pub(crate) use lifecycle::Continuation;
 pub use lifecycle::{LifecycleOp, Rearm, Start, Undelete};
@@ -56,7 +56,7 @@ pub enum Op<'a> {
     /// Reserves the only attempt of an at-most-once fire for one leadership.
     Claim(Claim),
     /// Reports one attempt of a fire.
-    Settle(Settle),
+    RecordAttempt(RecordAttempt),
     /// Corrects the next due time of a task to match its schedule.
     Reschedule(Reschedule),
     /// Drops the record of a finished or deleted task whose retention has passed.
@@ -97,8 +97,8 @@ pub enum Op<'a> {
         /// The encoded state. `None` removes the task.
         state: Option<Bytes>,
     },
-    /// Records an attempt and its response. Only old logs have [`Self::Settle`] instead.
-    Attempted(Settle, Option<Box<Captured>>),
+    /// Records an attempt and its response. Only old logs have [`Self::RecordAttempt`] instead.
+    Attempted(RecordAttempt, Option<Box<Captured>>),
     Job(Box<job::JobOp>),
     Alert(Box<alert::AlertOp>),
     Runs(runs::RunsOp),
@@ -169,7 +169,7 @@ impl<'a> Op<'a> {
             Self::Amend(amend) => Some(amend.key),
             Self::Delete(delete) => Some(delete.key),
             Self::Claim(claim) => Some(claim.of.key),
-            Self::Settle(settle) | Self::Attempted(settle, _) => Some(settle.of.key),
+            Self::RecordAttempt(settle) | Self::Attempted(settle, _) => Some(settle.of.key),
             Self::Job(op) => op.ends_fires_of(),
             Self::Runs(op) => op.ends_fires_of(),
             Self::Tracking(op) => op.ends_fires_of(),

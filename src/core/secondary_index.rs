@@ -1,7 +1,7 @@
-//! The facets of a task: the properties by which a list finds its tasks without reading all others. Also the order of the ids.
+//! The index terms of a task: the properties by which a list finds its tasks without reading all others. Also the order of the ids.
 //!
 //! They are derived from the state alone, as the timers of the due index are. `core/apply/changes.rs` reports what a batch changes,
-//! and `store/facets.rs` stores it. See doc/design/storage.md#secondary-indexes.
+//! and `store/index_terms.rs` stores it. See doc/design/storage.md#secondary-indexes.
 //!
 //! Index rows sort in the same order as the states, so a page token means the same with or without an index. A list
 //! reads one index and applies its other filters to the results. Common values need no index, because a scan finds
@@ -23,10 +23,10 @@ use xcron_types::id::{DEFAULT, TaskId};
 
 /// One property that tasks can have in common. Sent between nodes: append-only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Facet {
+pub enum IndexTerm {
     /// A label ([`label`]).
     Label(u64),
-    /// The target of the callback ([`Facet::target`]).
+    /// The target of the callback ([`IndexTerm::target`]).
     Target(u64),
     /// It has failed fires.
     Failed,
@@ -34,13 +34,13 @@ pub enum Facet {
     FailedAt(u64),
     /// It is paused.
     Paused,
-    /// It is pending, in this namespace ([`Facet::pending`]). Only counted.
+    /// It is pending, in this namespace ([`IndexTerm::pending`]). Only counted.
     Pending(u64),
     /// A long job of it is running.
     Running,
     /// A run of it waits for its next attempt.
     Retrying,
-    /// It has a running job with this flow and place ([`Facet::job`]). Only counted.
+    /// It has a running job with this flow and place ([`IndexTerm::job`]). Only counted.
     Jobs(u64),
     /// It is pending, and follows a calendar ([`crate::features::calendars::CalendarId::users`]). Only counted.
     Calendar(u64),
@@ -49,13 +49,13 @@ pub enum Facet {
 /// What a list reads instead of all tasks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FoundBy {
-    /// The tasks with this facet.
-    Facet(Facet),
+    /// The tasks with this index term.
+    IndexTerm(IndexTerm),
     /// The tasks whose id begins like this, in the form of [`id_text`].
     Ids(String),
 }
 
-impl Facet {
+impl IndexTerm {
     /// Of the pending tasks of a namespace.
     pub fn pending(name: &str) -> Self {
         Self::Pending(namespace(name))
@@ -68,13 +68,13 @@ impl Facet {
         Self::Jobs(u64::from_be_bytes(bytes))
     }
 
-    /// The facet of the same flow for place 0, if this is one of jobs.
+    /// The index term of the same flow for place 0, if this is one of jobs.
     pub fn first_job(self) -> Option<Self> {
         let Self::Jobs(number) = self else { return None };
         Some(Self::Jobs(number & !0xff))
     }
 
-    /// Other targets may have the same facet, though this is unlikely: the reader compares the whole target.
+    /// Other targets may have the same index term, though this is unlikely: the reader compares the whole target.
     pub fn target(target: Target) -> Self {
         let start = target.0.first_chunk().expect("a target has 16 bytes");
         Self::Target(u64::from_be_bytes(*start))
@@ -136,78 +136,82 @@ pub fn id_text(namespace: Option<&str>, id: &str) -> String {
 
 /// The id by which lists find the task. A deleted task has none.
 pub fn listed_id(state: &TaskState) -> Option<&TaskId> {
-    state.extract.id.as_ref().filter(|_| state.life != Life::Deleted)
+    state
+        .definition_summary
+        .id
+        .as_ref()
+        .filter(|_| state.life != Life::Deleted)
 }
 
-/// All facets of a task. A deleted task has only those of its retired ledger.
-pub fn facets_of(state: &TaskState) -> impl Iterator<Item = Facet> {
-    let namespace = state.extract.id.as_ref().map_or(DEFAULT, TaskId::namespace);
-    let mut facets = if state.life == Life::Deleted {
+/// All index terms of a task. A deleted task has only those of its retired ledger.
+pub fn index_terms_of(state: &TaskState) -> impl Iterator<Item = IndexTerm> {
+    let namespace = state.definition_summary.id.as_ref().map_or(DEFAULT, TaskId::namespace);
+    let mut index_terms = if state.life == Life::Deleted {
         Vec::new()
     } else {
-        facets_of_listed_task(state, namespace)
+        index_terms_of_listed_task(state, namespace)
     };
 
-    // A ledger outlives its task, so these facets stay after a delete.
+    // A ledger outlives its task, so these index terms stay after a delete.
     if state.retired_ledger.is_some() {
-        facets.push(Facet::Label(retired_ledgers(None)));
-        facets.push(Facet::Label(retired_ledgers(Some(namespace))));
+        index_terms.push(IndexTerm::Label(retired_ledgers(None)));
+        index_terms.push(IndexTerm::Label(retired_ledgers(Some(namespace))));
     }
     if let Some(ledger) = state.any_ledger()
         && ledger.is_upgraded()
         && ledger.oldest_unclosed().is_some()
     {
-        facets.push(Facet::Label(WITH_UNFINISHED_PERIOD));
+        index_terms.push(IndexTerm::Label(WITH_UNFINISHED_PERIOD));
     }
-    facets.into_iter()
+    index_terms.into_iter()
 }
 
-fn facets_of_listed_task(state: &TaskState, namespace: &str) -> Vec<Facet> {
+fn index_terms_of_listed_task(state: &TaskState, namespace: &str) -> Vec<IndexTerm> {
     let has_failures = state.failures.has_recent_or_ranges();
     let is_pending = state.life == Life::Pending;
 
-    let mut facets = Vec::with_capacity(8);
-    facets.push(Facet::target(state.target));
-    facets.extend(state.extract.labels.iter().copied().map(Facet::Label));
+    let mut index_terms = Vec::with_capacity(8);
+    index_terms.push(IndexTerm::target(state.target));
+    index_terms.extend(state.definition_summary.labels.iter().copied().map(IndexTerm::Label));
     if has_failures {
-        facets.push(Facet::Failed);
+        index_terms.push(IndexTerm::Failed);
     }
 
     if let Some(ledger) = &state.ledger {
         if has_failures {
-            facets.push(Facet::Label(WITH_OPEN_PERIOD));
+            index_terms.push(IndexTerm::Label(WITH_OPEN_PERIOD));
         }
         if ledger.unmet().next().is_some() {
-            facets.push(Facet::Label(BLOCKED));
+            index_terms.push(IndexTerm::Label(BLOCKED));
         }
         if ledger.is_unchecked() {
-            facets.push(Facet::Label(UNCHECKED));
+            index_terms.push(IndexTerm::Label(UNCHECKED));
         }
     }
 
     if state.pause.is_some() {
-        facets.push(Facet::Paused);
+        index_terms.push(IndexTerm::Paused);
     }
     if is_pending {
-        facets.push(Facet::pending(namespace));
+        index_terms.push(IndexTerm::pending(namespace));
     }
     if state.is_running() {
-        facets.push(Facet::Running);
+        index_terms.push(IndexTerm::Running);
     }
     if state.is_retry_indexed {
-        facets.push(Facet::Retrying);
+        index_terms.push(IndexTerm::Retrying);
     }
 
     for place in (0..=u8::MAX).take(state.active_jobs().count()) {
-        facets.push(Facet::job(Some(state.lane(Trigger::Schedule)), place));
-        facets.push(Facet::job(None, place));
+        index_terms.push(IndexTerm::job(Some(state.lane(Trigger::Schedule)), place));
+        index_terms.push(IndexTerm::job(None, place));
     }
-    if is_pending && let Some(calendar) = state.extract.calendar {
-        facets.push(calendar.users());
-        facets.push(calendar.users_as_of(state.calendar_ms));
+    if is_pending && let Some(calendar) = state.definition_summary.calendar {
+        index_terms.push(calendar.users());
+        index_terms.push(calendar.users_as_of(state.calendar_ms));
     }
-    facets.extend(state.failures.indexed_times_ms().map(Facet::FailedAt));
-    facets
+    index_terms.extend(state.failures.indexed_times_ms().map(IndexTerm::FailedAt));
+    index_terms
 }
 
 #[cfg(test)]

@@ -24,9 +24,10 @@ pub use sections::Sections;
 pub use state::{
     StateOutline, decode_page, decode_state, encode_page, encode_state, is_state_recurring, outline_state,
 };
-pub(crate) use task::extract_as;
+pub(crate) use task::definition_summary_as;
 pub use task::{
-    DefinitionRecord, decode_task, encode_new_task, encode_task, extract_of, has_rezoned_exclusion, is_plain_one_shot,
+    DefinitionRecord, decode_task, definition_summary_of, encode_new_task, encode_task, has_rezoned_exclusion,
+    is_plain_one_shot,
 };
 
 /// The stored bytes cannot be read by this release.

@@ -18,7 +18,7 @@ use crate::window::{Next, Ticket, Work};
 use crate::windows::Windows;
 use xcron_cluster::raft::{AttemptHolder, FireGuard, Groups, HandoverRequest, HandoverStep, OpenAttempt};
 use xcron_cluster::router::Router;
-use xcron_core::op::Settle;
+use xcron_core::op::RecordAttempt;
 use xcron_core::task::Trigger;
 use xcron_types::id::GroupId;
 
@@ -111,7 +111,7 @@ impl Windows {
     }
 
     /// The open attempt that `settle` reports on.
-    fn reported_ticket(&self, group: GroupId, settle: &Settle) -> Option<Ticket> {
+    fn reported_ticket(&self, group: GroupId, settle: &RecordAttempt) -> Option<Ticket> {
         let work = Work {
             key: settle.of.key,
             is_result: settle.of.fire.trigger == Trigger::Result,
@@ -144,11 +144,11 @@ impl AttemptHolder for Windows {
         }
     }
 
-    fn awaits(&self, group: GroupId, settle: &Settle) -> bool {
+    fn awaits(&self, group: GroupId, settle: &RecordAttempt) -> bool {
         self.reported_ticket(group, settle).is_some()
     }
 
-    fn recorded(&self, group: GroupId, settle: &Settle) {
+    fn recorded(&self, group: GroupId, settle: &RecordAttempt) {
         if let Some(ticket) = self.reported_ticket(group, settle) {
             self.end_hold(id_of(group, &ticket));
         }

@@ -55,7 +55,12 @@ impl LaneOwners {
         let Some(state) = state.filter(is_of_lane) else {
             return Ok(None);
         };
-        let namespace: Arc<str> = state.extract.id.as_ref().map_or(DEFAULT, TaskId::namespace).into();
+        let namespace: Arc<str> = state
+            .definition_summary
+            .id
+            .as_ref()
+            .map_or(DEFAULT, TaskId::namespace)
+            .into();
 
         let mut namespaces = self.namespaces.lock();
         if namespaces.len() >= REMEMBERED_MAX {

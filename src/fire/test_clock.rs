@@ -18,7 +18,7 @@ use xcron_cluster::raft::{Group, Groups};
 use xcron_cluster::router::survey::Surveys;
 use xcron_core::apply::TimerKind;
 use xcron_core::directory::Directory;
-use xcron_core::secondary_index::Facet;
+use xcron_core::secondary_index::IndexTerm;
 use xcron_runtime::clock::Clock;
 use xcron_storage::store::{Due, GroupStore, StoreError};
 use xcron_types::clock::{AdvanceEvent, ClockAttempt};
@@ -425,7 +425,10 @@ impl WorkSnapshot {
     /// Adds the group's tasks that have running jobs.
     fn add_jobs(&mut self, group: &Group) -> Result<(), StoreError> {
         let mut from = Vec::new();
-        while let Some(page) = group.store().with_facet_bounded(Facet::Running, &from, PAGE + 1)? {
+        while let Some(page) = group
+            .store()
+            .with_index_term_bounded(IndexTerm::Running, &from, PAGE + 1)?
+        {
             self.jobs.extend(page.found.iter().map(|(_, key)| *key));
 
             let extra_row = page.found.get(PAGE).map(|(position, _)| position.clone());

@@ -91,12 +91,12 @@ mod auth;
 mod compat;
 pub mod config;
 mod dashboard;
-pub mod foresight;
 mod http;
 mod incidents;
 pub mod node;
 mod openapi;
 mod operations;
+pub mod risk_monitor;
 mod v1;
 
 pub use crate::auth::access::{Access, AccessRules};
@@ -116,7 +116,7 @@ pub use crate::v1::{BatchPlaces, ChannelParts, Forecasts, Jobs, TestCalls};
 #[derive(Clone)]
 pub struct ApiState {
     pub continuity: Arc<dyn xcron_cluster::router::continuity::ContinuityCalls>,
-    pub foresight: Arc<foresight::Foresight>,
+    pub risk_monitor: Arc<risk_monitor::RiskMonitor>,
     pub tasks: Arc<dyn Tasks>,
     pub health: Arc<dyn xcron_cluster::router::health::HealthCalls>,
     /// Changes facts about the whole cluster.

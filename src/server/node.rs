@@ -139,9 +139,9 @@ pub async fn run<L: crate::Listen, P: net::ListenPeers>(
     let verdicts = Verdicts::new(Readiness::Starting);
     let api = Arc::new(node.api(&verdicts, &basics, secret));
     if let Some(files) = certificate {
-        node.foresight.certificate.get_or_init(|| files);
+        node.risk_monitor.certificate.get_or_init(|| files);
     }
-    front.note_tokens_in(node.foresight.clone());
+    front.note_tokens_in(node.risk_monitor.clone());
     front.show(
         crate::shared_app(api.clone()),
         node.directory.clone(),
@@ -244,7 +244,7 @@ fn certificate(
             };
             metrics.certificate_expiry.set(expiry_secs);
             let day = clock.real_ms() / 86_400_000;
-            if let Some(warning) = crate::foresight::certificate_warning(expiry_secs, clock.real_ms(), is_set_up)
+            if let Some(warning) = crate::risk_monitor::certificate_warning(expiry_secs, clock.real_ms(), is_set_up)
                 && warned_day.swap(day, Ordering::Relaxed) != day
             {
                 tracing::warn!("{warning}");
@@ -316,7 +316,7 @@ struct Node {
     directory: Arc<DirectoryFollower>,
     channels: crate::ChannelParts,
     test_calls: Arc<crate::TestCalls>,
-    foresight: Arc<crate::foresight::Foresight>,
+    risk_monitor: Arc<crate::risk_monitor::RiskMonitor>,
     operations: Arc<crate::Operations>,
     cluster: Cluster,
     windows: Windows,
@@ -427,7 +427,7 @@ impl Node {
             secret,
             tasks: self.router.clone(),
             continuity: self.router.clone(),
-            foresight: self.foresight.clone(),
+            risk_monitor: self.risk_monitor.clone(),
             alerts: self.router.clone(),
             health: self.router.clone(),
             calendars: self.router.clone(),

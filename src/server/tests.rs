@@ -34,7 +34,7 @@ use xcron_core::history::KnownRules;
 use xcron_core::intent::{
     Decision, Intent, Moment, Rejection, Request as Write, Sends, Undecided, Written, decide_with,
 };
-use xcron_core::secondary_index::{self, Facet, FoundBy, facets_of};
+use xcron_core::secondary_index::{self, FoundBy, IndexTerm, index_terms_of};
 use xcron_core::task::{Definition, Task, TaskState, TaskView};
 use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
@@ -234,22 +234,22 @@ impl Tasks for FakeTasks {
     fn page_of<'r>(
         &'r self,
         namespace: &'r Namespace,
-        facet: Option<Facet>,
+        index_term: Option<IndexTerm>,
         from: Cursor,
         consistency: Consistency,
     ) -> BoxFuture<'r, CallResult<Page>> {
         let of_namespace =
-            (namespace.as_str() != DEFAULT).then(|| Facet::Label(secondary_index::namespace(namespace.as_str())));
-        match facet.or(of_namespace) {
-            Some(facet) if consistency == Consistency::Stale => self.find(FoundBy::Facet(facet), from),
+            (namespace.as_str() != DEFAULT).then(|| IndexTerm::Label(secondary_index::namespace(namespace.as_str())));
+        match index_term.or(of_namespace) {
+            Some(index_term) if consistency == Consistency::Stale => self.find(FoundBy::IndexTerm(index_term), from),
             _ => Tasks::page(self, from, consistency),
         }
     }
 
     fn find(&self, index: FoundBy, from: Cursor) -> BoxFuture<'_, CallResult<Page>> {
         self.seen.found_by.lock().push(index.clone());
-        let facet = match index {
-            FoundBy::Facet(facet) => facet,
+        let index_term = match index {
+            FoundBy::IndexTerm(index_term) => index_term,
             FoundBy::Ids(start) => {
                 let page = list::with_ids(&self.pages, &start, &from);
                 return Box::pin(async move { Ok(page) });
@@ -258,7 +258,8 @@ impl Tasks for FakeTasks {
         let found = Tasks::page(self, from, Consistency::Stale);
         Box::pin(async move {
             let mut page = found.await?;
-            page.tasks.retain(|view| facets_of(&view.state).any(|own| own == facet));
+            page.tasks
+                .retain(|view| index_terms_of(&view.state).any(|own| own == index_term));
             Ok(page)
         })
     }
@@ -435,7 +436,7 @@ pub(crate) fn app_with(tasks: FakeTasks) -> (Router, watch::Sender<Readiness>) {
     let state = ApiState {
         health: Arc::new(deliveries::NoWork),
         continuity: Arc::new(jobs::Quiet),
-        foresight: Arc::default(),
+        risk_monitor: Arc::default(),
         tasks: Arc::new(tasks),
         directory: Arc::new(FakeDirectory),
         alerts: Arc::new(deliveries::FakeAlerts),

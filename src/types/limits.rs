@@ -196,7 +196,7 @@ pub const INTERVAL_MS_MIN: u64 = 1_000;
 pub const RETENTION_MS_MAX: u64 = 365 * 24 * 60 * 60 * 1_000;
 /// Number of recent writes that are stored with a task. If a client repeats one of them, it gets the same answer, and
 /// the write is not done again.
-pub const ANSWERED_KEPT: usize = 16;
+pub const IDEMPOTENCY_RECORDS_KEPT: usize = 16;
 /// How long deletes wait for the result of an attempt in flight, in milliseconds. After that they answer `maybe`.
 pub const DELETE_WAIT_MS: u64 = 500;
 /// Most pages of a task's history that a delete reads to find the latest run. Beyond them it answers `maybe`.

@@ -1,6 +1,6 @@
 //! The parsers of bytes from outside, each with inputs to begin with and what must hold for any input.
 //!
-//! Checksums are added here, so that the code behind them is reached. Run by libFuzzer (`fuzz.rs`), and in the gate by tests/it/campaign_short/fuzz.rs.
+//! Checksums are added here, so that the code behind them is reached. Run by libFuzzer (`fuzz.rs`), and in the gate by `tests/it/campaign_short/fuzz.rs`.
 
 #[path = "formats.rs"]
 mod formats;

@@ -217,31 +217,31 @@ mod campaign {
 
     #[tokio::test(flavor = "multi_thread")]
     async fn a_crash_at_any_step_of_a_migration_is_harmless() {
-    let name = "d25d430/one-kill9";
+        let name = "d25d430/one-kill9";
         let Some(fixture) = Fixture::new("campaign::a_crash_at_any_step_of_a_migration_is_harmless", name) else {
-        return;
-    };
-    let (data, log) = (fixture.place.path("n1"), fixture.place.path("crash.log"));
+            return;
+        };
+        let (data, log) = (fixture.place.path("n1"), fixture.place.path("crash.log"));
         let shim =
             shim::build("releases/crash.c", &fixture.place.path("")).expect("the clock has needed a compiler too");
-    let mut versions = Vec::new();
-    // Up to the first crash after the migration has ended.
-    while versions.last() != Some(&(4, false)) {
-        fixture.unpack("one-kill9");
-        let step = versions.len() + 1;
-        let preload = format!("export LD_PRELOAD={} CRASH_AT={step}", shim.display());
-        let ended = Launch::new(&data, &log).before(&preload).spawn().ended().await;
-        assert_eq!(ended.status.signal(), Some(9), "step {step}: {ended}");
-        let (identity, work) = (data.join("identity"), data.join("format1-migration"));
-        versions.push((fs::read(identity).expect("there")[0], work.exists()));
-        fixture.is_answered_by(&fixture.start().await[0]).await;
-        assert!(!work.exists());
-        fs::remove_dir_all(&data).expect("removable");
-    }
-    println!("{versions:?}");
-    versions.dedup();
-    let phases = [(1, true), (0x81, true), (4, true), (4, false)];
-    assert!(versions.ends_with(&phases), "each phase has had a crash");
+        let mut versions = Vec::new();
+        // Up to the first crash after the migration has ended.
+        while versions.last() != Some(&(4, false)) {
+            fixture.unpack("one-kill9");
+            let step = versions.len() + 1;
+            let preload = format!("export LD_PRELOAD={} CRASH_AT={step}", shim.display());
+            let ended = Launch::new(&data, &log).before(&preload).spawn().ended().await;
+            assert_eq!(ended.status.signal(), Some(9), "step {step}: {ended}");
+            let (identity, work) = (data.join("identity"), data.join("format1-migration"));
+            versions.push((fs::read(identity).expect("there")[0], work.exists()));
+            fixture.is_answered_by(&fixture.start().await[0]).await;
+            assert!(!work.exists());
+            fs::remove_dir_all(&data).expect("removable");
+        }
+        println!("{versions:?}");
+        versions.dedup();
+        let phases = [(1, true), (0x81, true), (4, true), (4, false)];
+        assert!(versions.ends_with(&phases), "each phase has had a crash");
     }
 }
 

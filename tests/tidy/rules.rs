@@ -109,8 +109,8 @@ const NOT_IN_CORE: &[&str] = &[
     "tracing",
 ];
 
-/// The beginnings of the paths in `src/` that may name a release: the rules of old log entries, the migrations of
-/// stored data, and what names the upgrade step.
+/// The beginnings of the paths in `src/` that may name a release: the rules of old log entries, and the migrations of
+/// stored data.
 const MAY_NAME_RELEASES: &[&str] = &[
     "src/core/history",
     "src/core/release.rs",
@@ -120,12 +120,6 @@ const MAY_NAME_RELEASES: &[&str] = &[
     "src/storage/store/fjall_kv/journal.rs",
     "src/storage/store/fjall_kv/open.rs",
     "src/storage/store/fjall_kv/tests.rs",
-    "src/server/config/load.rs",
-    // Each has a label that processes of the previous release read.
-    "src/sdk/go/timer_tasks.go",
-    "src/sdk/java/core/src/main/java/xcron/TimerTasks.java",
-    "src/sdk/python/src/xcron/_timer_tasks.py",
-    "src/sdk/typescript/src/timer-setup.ts",
 ];
 
 /// What names a release, besides a version such as `0.3.0`.
@@ -137,8 +131,36 @@ const MARKERS: &[&str] = &[
     "AuxKind::LedgersKept",
     "TrackingOp::KeepCauses",
     "TrackingOp::KeepWork",
+    "TrackingOp::FindFailures",
     "TrackingOp::Start",
     "RunsOp::Start",
+];
+
+/// The calls that see only some of a task's open failures (`src/core/task/failures/store.rs`).
+const PARTS_OF_FAILURES: &[&str] = &[
+    ".recent()",
+    ".ranges()",
+    ".retried()",
+    "recent_and_retried",
+    "recent_with_own_body",
+    "has_recent_or_ranges",
+    "has_in_recent_or_ranges",
+];
+
+/// The beginnings of the paths that may make those calls, because they store a state or apply log entries.
+const MAY_SEE_PARTS_OF_FAILURES: &[&str] = &[
+    "src/core/apply",
+    "src/core/features/alerts/conditions.rs",
+    "src/core/features/overdue/apply.rs",
+    "src/core/features/periods/advance.rs",
+    "src/core/features/runs/details.rs",
+    "src/core/features/undelete.rs",
+    "src/core/secondary_index.rs",
+    "src/core/stored/",
+    "src/core/task/failures",
+    "src/core/task/fixing.rs",
+    "src/core/task/imported.rs",
+    "src/core/task/kept_bodies.rs",
 ];
 
 /// All faults of a Rust file, as `path:line: fault`.
@@ -167,6 +189,10 @@ pub fn check_rust(path: &str, text: &str) -> Vec<String> {
             "only src/core/history.rs knows the markers",
             &mut found,
         );
+    }
+    if path.starts_with("src/core/") && !MAY_SEE_PARTS_OF_FAILURES.iter().any(|start| path.starts_with(start)) {
+        let advice = "this overlooks some open failures: ask TaskState::open_failures";
+        words(&product, PARTS_OF_FAILURES, advice, &mut found);
     }
     words(
         &code,

@@ -65,7 +65,7 @@ fn wakes(state: &TaskState) -> BTreeMap<u64, u8> {
     let first = scheduled
         .map(|live| live.fire)
         .min()
-        .filter(|_| state.extract.is_queued);
+        .filter(|_| state.definition_summary.is_queued);
     let must_wait =
         |live: &&LiveFire| live.fire.trigger == Trigger::Schedule && first.is_some_and(|first| first != live.fire);
     let running = state
@@ -82,7 +82,7 @@ fn wakes(state: &TaskState) -> BTreeMap<u64, u8> {
     // Unless `overlap` allows it, no run starts beside a job. None ever starts beside its own.
     let is_behind_job = |live: &&LiveFire| {
         let is_own = state.tracking.holders().any(|job| job.run == state.run(live.fire));
-        (is_own || state.extract.has_exclusive_jobs && !jobs.is_empty())
+        (is_own || state.definition_summary.has_exclusive_jobs && !jobs.is_empty())
             && live.fire.trigger != Trigger::Result
             && !live.is_claimed()
     };
@@ -95,9 +95,9 @@ fn wakes(state: &TaskState) -> BTreeMap<u64, u8> {
     // Lower kinds are inserted last, so that they replace the others.
     let mut wakes: BTreeMap<u64, u8> = state.expire_ms.map(|at_ms| (at_ms, EXPIRE)).into_iter().collect();
     wakes.extend(live.chain(resume.map(|at_ms| (at_ms, RETRY))));
-    let waits_for_job = jobs
-        .iter()
-        .any(|(fire, _)| state.extract.is_queued || state.extract.has_exclusive_jobs && fire.trigger.is_replay());
+    let waits_for_job = jobs.iter().any(|(fire, _)| {
+        state.definition_summary.is_queued || state.definition_summary.has_exclusive_jobs && fire.trigger.is_replay()
+    });
     let next_ms = state.next_due_ms.map(|due_ms| due_ms + state.delay_ms);
     wakes.extend(
         next_ms

@@ -7,7 +7,7 @@ use std::convert::Infallible;
 
 use xcron_core::apply::{Batch, GroupState, View};
 use xcron_core::op::job::{JobOp, OverdueJob};
-use xcron_core::op::{AttemptResult, Claim, FireRef, Op, Reply, Settle, Skipped};
+use xcron_core::op::{AttemptResult, Claim, FireRef, Op, RecordAttempt, Reply, Skipped};
 use xcron_core::reason::Reason;
 use xcron_core::task::{FireKey, Life, Task, TaskState};
 use xcron_types::id::TaskKey;
@@ -20,7 +20,7 @@ use crate::invariants::view::GroupView;
 pub const NAME: &str = "I14 fencing";
 
 /// The operations that report an attempt.
-const REPORTS: [fn(Settle) -> Op<'static>; 2] = [Op::Settle, |settle| Op::Attempted(settle, None)];
+const REPORTS: [fn(RecordAttempt) -> Op<'static>; 2] = [Op::RecordAttempt, |settle| Op::Attempted(settle, None)];
 
 /// A store with one task only.
 struct One<'a>(&'a TaskState);
@@ -61,13 +61,18 @@ pub fn check(run: &Run<'_>) -> Vec<Violation> {
 }
 
 /// The replies to the reports of an earlier and a later leadership, and to two equal reports of the current one.
-fn replies(view: &GroupView, key: TaskKey, state: &TaskState, op: fn(Settle) -> Op<'static>) -> Option<[Reply; 4]> {
+fn replies(
+    view: &GroupView,
+    key: TaskKey,
+    state: &TaskState,
+    op: fn(RecordAttempt) -> Op<'static>,
+) -> Option<[Reply; 4]> {
     let live = state.live.first().map(|live| (live.fire, live.attempts + 1));
     let next = state.next_due_ms.map(|due_ms| (FireKey::scheduled(due_ms), 1));
     let (fire, attempt) = live.or(next)?;
     let due_ms = fire.due_ms;
     let report = |generation| {
-        op(Settle {
+        op(RecordAttempt {
             took_ms: Some(1),
             of: fire_ref(key, generation, state, fire),
             attempt,

@@ -56,7 +56,7 @@ fn was_behind_replay(state: &TaskState) -> bool {
     let has_held = |ended: &Outcome| {
         ended.fire.trigger.is_replay() && ended.attempts > 0 && state.next_due_ms <= Some(ended.at_ms)
     };
-    state.extract.has_exclusive_jobs && state.outcomes.iter().any(has_held)
+    state.definition_summary.has_exclusive_jobs && state.outcomes.iter().any(has_held)
 }
 
 fn sums(state: &TaskState) -> Option<String> {

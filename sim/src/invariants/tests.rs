@@ -252,20 +252,20 @@ pub(super) fn reindex(view: &mut GroupView) {
     });
     view.dues = entries.collect();
     view.dues.sort_unstable();
-    (view.facets, view.ids, view.facet_counts) = Default::default();
+    (view.index_terms, view.ids, view.index_counts) = Default::default();
     for (key, (spec, state)) in view.tasks.iter().filter(|(_, (_, state))| state.life != Life::Deleted) {
         let spec = spec.as_ref().expect("it is not deleted");
         view.ids.insert(id_text(None, spec.id.id()));
         if spec.definition.schedule.is_periodic() {
-            view.facets.insert((1, periodic(), *key));
+            view.index_terms.insert((1, periodic(), *key));
         }
         let target = u64::from_be_bytes([state.target.0[0]; 8]);
-        view.facets.insert((2, target, *key));
-        view.facet_counts.entry((2, target)).or_default().0 += 1;
-        view.facets.extend(state.retrying().next().map(|_| (9, 0, *key)));
+        view.index_terms.insert((2, target, *key));
+        view.index_counts.entry((2, target)).or_default().0 += 1;
+        view.index_terms.extend(state.retrying().next().map(|_| (9, 0, *key)));
         if state.life == Life::Pending {
             let pending = (7, label("", spec.id.namespace()));
-            view.facet_counts.entry(pending).or_default().0 += 1;
+            view.index_counts.entry(pending).or_default().0 += 1;
         }
     }
     let rows = view

@@ -48,12 +48,12 @@ pub struct GroupView {
     pub pages: BTreeMap<([u8; 16], u32), HistoryPage>,
     /// The due index in order: instant, key, kind of timer.
     pub dues: Vec<(u64, [u8; 16], u8)>,
-    /// The index of facets: kind, value, key of the task.
-    pub facets: BTreeSet<(u8, u64, [u8; 16])>,
-    /// The index of ids, in the form of `core/facet.rs`.
+    /// The secondary index: kind, value, key of the task.
+    pub index_terms: BTreeSet<(u8, u64, [u8; 16])>,
+    /// The index of ids, in the form of `core/secondary_index.rs`.
     pub ids: BTreeSet<String>,
-    /// How many tasks have a facet, and whether they have no rows.
-    pub facet_counts: BTreeMap<(u8, u64), (u64, bool)>,
+    /// How many tasks have an index term, and whether they have no rows.
+    pub index_counts: BTreeMap<(u8, u64), (u64, bool)>,
     /// The auxiliary rows.
     pub auxiliary: BTreeMap<AuxKey, Bytes>,
     /// The low-water mark: the index must be empty before this instant.
@@ -133,19 +133,19 @@ fn read_group(kv: &dyn ReadKv, groups: GroupCount, group: GroupId) -> Option<Gro
         low_water_ms: low_water.unwrap_or(0),
         ..GroupView::default()
     };
-    read_facets(kv, &mut view);
+    read_index_terms(kv, &mut view);
     Some(view)
 }
 
 /// Reads the table of the indexes, which also has the auxiliary rows.
-fn read_facets(kv: &dyn ReadKv, view: &mut GroupView) {
+fn read_index_terms(kv: &dyn ReadKv, view: &mut GroupView) {
     let (from, to) = (key::shard(view.group), key::shard(view.group + 1));
-    for (row, value) in rows(kv, Table::Facet, &from, &to) {
+    for (row, value) in rows(kv, Table::IndexTerm, &from, &to) {
         let number = |bytes: &[u8]| u64::from_be_bytes(bytes.try_into().expect("8 bytes"));
         match row[2] {
             0 => {
                 let count = (number(&value[..8]), value[8] != 0);
-                view.facet_counts.insert((row[3], number(&row[4..])), count);
+                view.index_counts.insert((row[3], number(&row[4..])), count);
             }
             _ if key::is_auxiliary(&row) => {
                 let key = key::parse_auxiliary(&row).expect("auxiliary keys have one layout");
@@ -156,7 +156,7 @@ fn read_facets(kv: &dyn ReadKv, view: &mut GroupView) {
             }
             kind => {
                 let key = row[row.len() - 16..].try_into().expect("16 bytes");
-                view.facets.insert((kind, number(&row[3..11]), key));
+                view.index_terms.insert((kind, number(&row[3..11]), key));
             }
         }
     }

@@ -42,9 +42,9 @@ pub async fn lose_row(stage: &Stage, plan: &Plan) {
     }
     let group = GroupId(u16::try_from(group).expect("a group"));
     let (from, to) = (key::id_start(group, b""), key::id_start(group, &[0xff]));
-    let rows = stage.disks[node].rows().scan(Table::Facet, &from, &to, 8);
+    let rows = stage.disks[node].rows().scan(Table::IndexTerm, &from, &to, 8);
     if let Some((row, _)) = rows.expect("in memory").pop() {
         stage.breaks(Some(node), "StoreLosesRow");
-        stage.disks[node].lose_row(Table::Facet, &row);
+        stage.disks[node].lose_row(Table::IndexTerm, &row);
     }
 }

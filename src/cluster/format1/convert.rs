@@ -42,7 +42,7 @@ pub(super) fn rows(rows: &old::Rows) -> NewRows {
 fn task_state(old: &old::State, callback_target: Target, encoded_task: Option<&[u8]>) -> TaskState {
     let unfinished_runs = live_runs(old);
     let outcomes = outcomes(old);
-    let fields_copied_from_definition = encoded_task.map_or_default(stored::extract_of);
+    let fields_copied_from_definition = encoded_task.map_or_default(stored::definition_summary_of);
     // Format 1 does not count the runs that have begun, so derive their number.
     let begun_runs = old.counts.delivered + old.counts.failed + unfinished_runs.len() as u64;
 
@@ -63,7 +63,7 @@ fn task_state(old: &old::State, callback_target: Target, encoded_task: Option<&[
 
         // These are derived above.
         begun: begun_runs,
-        extract: fields_copied_from_definition,
+        definition_summary: fields_copied_from_definition,
         failures: FailureStore::of_recent(retryable_failures(old, &outcomes)),
         live: unfinished_runs,
         outcomes,

@@ -128,13 +128,13 @@ mod long {
     /// The rows of one side were computed by the old release, those of the other by `machine.rs`.
     #[test]
     fn replicas_at_different_positions_reach_the_same_rows() {
-    for (fixture, node) in [("three-kill9", "n1"), ("three-kill9", "n2")] {
-        let (ahead, behind) = (Old::of(fixture, node), Old::of(fixture, node));
-        behind.forget_state();
-        let rows = ahead.replicated();
-        assert!(rows.0.len() > 50);
-        assert_eq!(rows, behind.replicated(), "{node}");
-    }
+        for (fixture, node) in [("three-kill9", "n1"), ("three-kill9", "n2")] {
+            let (ahead, behind) = (Old::of(fixture, node), Old::of(fixture, node));
+            behind.forget_state();
+            let rows = ahead.replicated();
+            assert!(rows.0.len() > 50);
+            assert_eq!(rows, behind.replicated(), "{node}");
+        }
     }
 }
 

@@ -19,7 +19,7 @@ use crate::net::hello::{
     HANDSHAKE, Hello, HelloRefusal, NO_CLUSTER, PHASE_FOUNDS, PHASE_STARTS, VERSION_MAX, VERSION_MIN,
 };
 use crate::net::session::{Credentials, Known, answer_hello, ask};
-use crate::net::{Dial, ListenPeers, PeerStream, Remember};
+use crate::net::{Dial, ListenPeers, PeerProgressStore, PeerStream};
 use xcron_runtime::entropy::Entropy;
 use xcron_runtime::secret::ClusterSecret;
 use xcron_types::id::{NodeId, NodeKey, Progress};
@@ -38,7 +38,7 @@ pub struct Greeting {
     key: NodeKey,
     secret: ClusterSecret,
     entropy: Arc<dyn Entropy>,
-    memory: Arc<dyn Remember>,
+    memory: Arc<dyn PeerProgressStore>,
     state: Arc<Mutex<State>>,
 }
 
@@ -71,7 +71,7 @@ impl Greeting {
         cluster: Option<u128>,
         secret: ClusterSecret,
         entropy: Arc<dyn Entropy>,
-        memory: Arc<dyn Remember>,
+        memory: Arc<dyn PeerProgressStore>,
     ) -> Self {
         let cluster = cluster.unwrap_or(NO_CLUSTER);
         let state = State {

@@ -28,7 +28,7 @@ impl LogMark {
 }
 
 /// Remembers the progress of nodes.
-pub trait Remember: Debug + Send + Sync + 'static {
+pub trait PeerProgressStore: Debug + Send + Sync + 'static {
     /// The progress of this node.
     fn own(&self) -> Progress;
     /// The last known progress of `node`, or the default if nothing is known.

@@ -23,7 +23,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use crate::net::frame::Breach;
 use crate::net::hello::{Hello, HelloRefusal, judge};
 use crate::net::session::cipher::{ChaChaPoly, TAG_BYTES};
-use crate::net::{LogMark, Remember};
+use crate::net::{LogMark, PeerProgressStore};
 use xcron_runtime::entropy::Entropy;
 use xcron_runtime::secret::Key;
 use xcron_types::id::{NodeId, NodeKey, PublicKey};
@@ -48,7 +48,7 @@ pub(super) struct Credentials {
     /// For the keys of each connection.
     pub random: Arc<dyn Entropy>,
     /// Knows the keys of other nodes.
-    pub memory: Arc<dyn Remember>,
+    pub memory: Arc<dyn PeerProgressStore>,
 }
 
 /// Both directions of a connection after its handshake, and the identity of the peer.

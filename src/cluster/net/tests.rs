@@ -255,7 +255,7 @@ struct Memory {
     is_full: AtomicBool,
 }
 
-impl Remember for Memory {
+impl PeerProgressStore for Memory {
     fn own(&self) -> Progress {
         *self.own.lock()
     }

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::oneshot;
 
 use crate::raft::fires::FireGuard;
-use xcron_core::op::Settle;
+use xcron_core::op::RecordAttempt;
 use xcron_core::target::Target;
 use xcron_types::id::{GroupId, NodeId, TaskKey};
 
@@ -28,10 +28,10 @@ pub trait AttemptHolder: Send + Sync {
     fn hold(&self, group: GroupId, open: &[OpenAttempt], ended: &[OpenAttempt], begin_fire: &dyn Fn() -> FireGuard);
 
     /// Whether this node waits for the outcome in `settle`, and so has not repeated its attempt.
-    fn awaits(&self, group: GroupId, settle: &Settle) -> bool;
+    fn awaits(&self, group: GroupId, settle: &RecordAttempt) -> bool;
 
     /// Ends the hold for an attempt whose outcome is applied.
-    fn recorded(&self, group: GroupId, settle: &Settle);
+    fn recorded(&self, group: GroupId, settle: &RecordAttempt);
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

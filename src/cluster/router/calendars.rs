@@ -33,7 +33,7 @@ requests! { |replicas, group|
     CountUsers(id: GroupId, calendar: CalendarId) -> u64 {
         wire: ([29, 1], [21, 1]),
         to: (Route::Linearizable, id),
-        serve: group.store().facet_count(calendar.users())?.tasks,
+        serve: group.store().index_count(calendar.users())?.tasks,
     }
 }
 

@@ -92,7 +92,7 @@ impl FailedFire {
             outcome: failure.outcome,
             is_redriven: failure.is_being_retried,
             range_ms: failure.range_ms,
-            labels: state.extract.labels.clone(),
+            labels: state.definition_summary.labels.clone(),
             target: state.target,
             origin: origin.clone(),
             retry_rules: BulkRetryRules::of(&task.definition),

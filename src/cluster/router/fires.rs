@@ -57,7 +57,7 @@ pub(super) fn read_finished_runs(
     before: u64,
     limit: usize,
 ) -> Result<Fires, Refusal> {
-    let (limit_of, least) = (state.extract.history, state.history_min() as u64);
+    let (limit_of, least) = (state.definition_summary.history, state.history_min() as u64);
     let size = HISTORY_PAGE_OUTCOMES as u64;
     let (first, stored) = (u64::from(state.pages.first) * size, u64::from(state.pages.end) * size);
     let newest = HistoryPage {

@@ -10,7 +10,7 @@ use crate::router::rpc::{GroupRequest as _, Route, requests};
 use crate::router::{CallResult, Router};
 use xcron_core::op::job::JobOp;
 use xcron_core::op::tracking::TrackingOp;
-use xcron_core::op::{self, EncodedOps, Op, Reply, Settle};
+use xcron_core::op::{self, EncodedOps, Op, RecordAttempt, Reply};
 use xcron_types::id::{GroupId, NodeId};
 
 /// How long a node may take to confirm its holds.
@@ -92,7 +92,7 @@ async fn record_outcome(group: &Group, outcome: &mut [Op<'_>]) -> Result<Vec<Rep
     Ok(replies)
 }
 
-fn settle_of<'a>(op: &'a mut Op<'_>) -> Option<&'a mut Settle> {
+fn settle_of<'a>(op: &'a mut Op<'_>) -> Option<&'a mut RecordAttempt> {
     match op {
         Op::Attempted(settle, _) => Some(settle),
         Op::Job(op) => match &mut **op {

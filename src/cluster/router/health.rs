@@ -24,7 +24,7 @@ use xcron_core::features::overdue::expired::ExpiredFailures;
 use xcron_core::features::overdue::summary::WorkSummary;
 use xcron_core::op::Op;
 use xcron_core::op::alert::AlertOp;
-use xcron_core::secondary_index::{Facet, WITH_PERIOD};
+use xcron_core::secondary_index::{IndexTerm, WITH_PERIOD};
 use xcron_core::task::{Life, TaskState};
 use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::health::{FindingKind, HealthFinding};
@@ -33,7 +33,7 @@ use xcron_types::id::{GroupId, Namespace, TaskId, TaskKey};
 /// A health report reads an index of tasks with unfinished work (a `WorkIndex`) directly if it has up to about this
 /// many tasks in the whole cluster. For a larger index it uses the latest background scan.
 const DIRECT_READ_TASKS_MAX: usize = 2_048;
-const INDEX_OF_TASKS_WITH_PERIOD: WorkIndex = WorkIndex::Facet(Facet::Label(WITH_PERIOD));
+const INDEX_OF_TASKS_WITH_PERIOD: WorkIndex = WorkIndex::IndexTerm(IndexTerm::Label(WITH_PERIOD));
 const PARENTS_AT_ONCE: usize = 16;
 /// How long the health report waits for the groups. Groups that have not responded are reported as unknown.
 const DEADLINE: Duration = Duration::from_secs(3);

@@ -9,7 +9,7 @@ use crate::raft::Group;
 use crate::router::read::{look_up, look_up_in};
 use crate::router::refusal::Refusal;
 use crate::router::wire::SentTask;
-use xcron_core::secondary_index::{Facet, facets_of, id_text};
+use xcron_core::secondary_index::{IndexTerm, id_text, index_terms_of};
 use xcron_core::stored;
 use xcron_core::task::{Life, TaskState, TaskView};
 use xcron_storage::store::group::TaskRow;
@@ -152,16 +152,16 @@ impl Rows {
         Self::walk(group, from, PAGE_ROWS_MAX, |_| true)
     }
 
-    /// Reads the tasks of the group with a facet. From the index, unless most tasks have this facet.
-    pub(super) fn find(group: &Group, facet: Facet, from: &[u8]) -> Result<Self, Refusal> {
-        let Some(indexed) = group.store().with_facet_bounded(facet, from, PAGE_ROWS_MAX)? else {
-            let has = |state: &TaskState| facets_of(state).any(|own| own == facet);
+    /// Reads the tasks of the group with an index term. From the index, unless most tasks have this index term.
+    pub(super) fn find(group: &Group, index_term: IndexTerm, from: &[u8]) -> Result<Self, Refusal> {
+        let Some(indexed) = group.store().with_index_term_bounded(index_term, from, PAGE_ROWS_MAX)? else {
+            let has = |state: &TaskState| index_terms_of(state).any(|own| own == index_term);
             return Self::walk(group, from, WALKED_ROWS_MAX, has);
         };
         Self::found(group, indexed)
     }
 
-    /// Reads the tasks of the group whose ids begin with `start` (`core::facet::id_text`), from the index.
+    /// Reads the tasks of the group whose ids begin with `start` (`core::secondary_index::id_text`), from the index.
     pub(super) fn with_ids(group: &Group, start: &str, from: &[u8]) -> Result<Self, Refusal> {
         Self::found(group, group.store().with_ids_bounded(start, from, PAGE_ROWS_MAX)?)
     }

@@ -6,7 +6,7 @@ use crate::router::CallResult;
 use crate::router::call::Router;
 use crate::router::health::namespaces::list_namespaces;
 use crate::router::rpc::{Route, requests};
-use xcron_core::secondary_index::{Facet, id_text};
+use xcron_core::secondary_index::{IndexTerm, id_text};
 use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::id::{DEFAULT, GroupId};
 
@@ -32,7 +32,7 @@ pub struct PendingTasks {
 fn count_in_group(store: &GroupStore, only: Option<&str>) -> Result<Vec<(String, u64)>, StoreError> {
     let mut counts = Vec::new();
     for name in list_namespaces(store, only, NAMESPACES_MAX)? {
-        let count = store.facet_count(Facet::pending(&name))?.tasks;
+        let count = store.index_count(IndexTerm::pending(&name))?.tasks;
         counts.push((name, count));
     }
     Ok(counts)

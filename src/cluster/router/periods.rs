@@ -19,7 +19,7 @@ use xcron_core::features::periods::ledger::Unmet;
 use xcron_core::features::periods::list::{list_periods, list_retired};
 use xcron_core::features::periods::needs::{Ancestors, DateQuery, ParentQuery, sibling};
 use xcron_core::intent::{Intent, Rejection, Request};
-use xcron_core::secondary_index::{self, Facet};
+use xcron_core::secondary_index::{self, IndexTerm};
 use xcron_core::stored::{decode_state, encode_state};
 use xcron_core::task::{Life, TaskState};
 use xcron_storage::store::{GroupStore, StoreError};
@@ -90,7 +90,7 @@ fn read_retired(
     let mut next = None;
 
     // The store always has an index for a label, so there is always a page.
-    if let Some(page) = scan::facet_index(store, Facet::Label(label), from, limit)? {
+    if let Some(page) = scan::secondary_index_table(store, IndexTerm::Label(label), from, limit)? {
         for (_, task) in page.rows {
             if let Some(ledger) = read_retired_ledger(store, task)? {
                 ledgers.push(ledger);

@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 use crate::raft::Groups;
 use xcron_core::directory::Directory;
 use xcron_core::quota::{Exceeded, Quota};
-use xcron_core::secondary_index::Facet;
+use xcron_core::secondary_index::IndexTerm;
 use xcron_types::limits::{IDLE_NAMESPACES_KEPT, IDLE_NAMESPACES_PER_ROUND};
 
 /// How often the counts are exchanged.
@@ -226,10 +226,10 @@ impl Quotas {
 
 /// Pending tasks of a namespace in the groups that this node leads.
 fn pending(groups: &Groups, namespace: &str) -> u64 {
-    let facet = Facet::pending(namespace);
+    let index_term = IndexTerm::pending(namespace);
     let led = groups.with_tasks().filter(|group| group.leads().is_some());
     // A group that cannot be read stops the node by itself.
-    led.filter_map(|group| group.store().facet_count(facet).ok())
+    led.filter_map(|group| group.store().index_count(index_term).ok())
         .map(|count| count.tasks)
         .sum()
 }

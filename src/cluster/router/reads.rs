@@ -9,7 +9,7 @@ use crate::router::selection::{TaskPageQuery, TimelineQuery};
 use crate::router::wire::SentTask;
 use crate::router::{DueCursor, forecast};
 use xcron_core::forecast::Forecast;
-use xcron_core::secondary_index::Facet;
+use xcron_core::secondary_index::IndexTerm;
 use xcron_types::id::{GroupId, TaskId, TaskKey};
 use xcron_types::limits::LIST_TASKS_MAX;
 
@@ -46,10 +46,10 @@ requests! { |replicas, group|
         to: (Route::Newest, id),
         serve: Rows::read(group, from)?,
     }
-    FindByFacet(id: GroupId, facet: Facet, from: Vec<u8>) -> Rows {
+    FindByIndexTerm(id: GroupId, index_term: IndexTerm, from: Vec<u8>) -> Rows {
         wire: ([11], [2]),
         to: (Route::Newest, id),
-        serve: Rows::find(group, *facet, from)?,
+        serve: Rows::find(group, *index_term, from)?,
     }
     FindByIds(id: GroupId, start: String, from: Vec<u8>) -> Rows {
         wire: ([14], [2]),

@@ -19,7 +19,7 @@ use xcron_core::directory::EditLog;
 use xcron_core::features::alerts::pacing::{Pacer, SlotRequest};
 use xcron_core::intent::{Decision, Intent, Moment, Rejection, Request, Undecided, Written, decide_unread};
 use xcron_core::op::{EncodedOps, LifecycleOp, Op, Reply};
-use xcron_core::secondary_index::{Facet, retired_ledgers};
+use xcron_core::secondary_index::{IndexTerm, retired_ledgers};
 use xcron_core::task::Life;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::disk::Space;
@@ -316,7 +316,11 @@ fn check_ledger_room(group: &Group, op: &Op<'_>, request: &Request) -> Result<()
         return Ok(());
     }
     let share = RETIRED_LEDGERS_MAX.div_ceil(store.groups().get().into());
-    let retired = store.with_facet_bounded(Facet::Label(retired_ledgers(Some(request.id.namespace()))), &[], share)?;
+    let retired = store.with_index_term_bounded(
+        IndexTerm::Label(retired_ledgers(Some(request.id.namespace()))),
+        &[],
+        share,
+    )?;
     if retired.is_some_and(|rows| rows.found.len() >= share) {
         let why = "this namespace has too many ledgers of deleted tasks: see 'xcron task ledgers', and discard some with 'xcron task purge-ledger'";
         return Err(Refusal::Rejected(Rejection::PeriodConflict(why.to_owned())));

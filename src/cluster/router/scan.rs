@@ -3,7 +3,7 @@
 //! Each function scans one row more than it returns, because that row is where the next page begins.
 
 use xcron_core::auxiliary::{AuxKey, AuxRow};
-use xcron_core::secondary_index::Facet;
+use xcron_core::secondary_index::IndexTerm;
 use xcron_storage::store::{Due, GroupStore, Scanned, StoreError, key};
 use xcron_types::id::TaskKey;
 
@@ -36,28 +36,28 @@ impl<Row, Position> ScanPage<Row, Position> {
     }
 }
 
-/// Reads a page of the secondary index of the tasks that have `facet`, such as a label. Returns `None` if so many tasks
+/// Reads a page of the secondary index of the tasks that have `index_term`, such as a label. Returns `None` if so many tasks
 /// have it that the store keeps no index.
-pub(super) fn facet_index(
+pub(super) fn secondary_index_table(
     store: &GroupStore,
-    facet: Facet,
+    index_term: IndexTerm,
     from: &[u8],
     limit: usize,
 ) -> Result<Option<ScanPage<IndexRow>>, StoreError> {
-    let Some(scanned) = store.with_facet_bounded(facet, from, limit + 1)? else {
+    let Some(scanned) = store.with_index_term_bounded(index_term, from, limit + 1)? else {
         return Ok(None);
     };
     Ok(Some(ScanPage::new(scanned, limit, |(position, _)| position)))
 }
 
-/// Like [`facet_index`], but returns only the keys of the tasks.
-pub(super) fn tasks_with_facet(
+/// Like [`secondary_index_table`], but returns only the keys of the tasks.
+pub(super) fn tasks_with_index_term(
     store: &GroupStore,
-    facet: Facet,
+    index_term: IndexTerm,
     from: &[u8],
     limit: usize,
 ) -> Result<Option<ScanPage<TaskKey>>, StoreError> {
-    let page = facet_index(store, facet, from, limit)?;
+    let page = secondary_index_table(store, index_term, from, limit)?;
     Ok(page.map(|page| ScanPage {
         rows: page.rows.into_iter().map(|(_, task)| task).collect(),
         next: page.next,

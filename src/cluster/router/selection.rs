@@ -1,6 +1,6 @@
 //! Lists one namespace's tasks in one group, without scanning all tasks of other namespaces.
 //!
-//! The due index and most secondary indexes (facets) are shared by all namespaces; only the id index keeps a
+//! The due index and most secondary indexes (index terms) are shared by all namespaces; only the id index keeps a
 //! namespace's tasks together. So a namespace with few tasks in the group is read from the id index and sorted in
 //! memory. A larger one is read from the shared index, where its tasks are frequent. See doc/design/isolation.md#lists.
 //!
@@ -15,7 +15,7 @@ use crate::router::refusal::Refusal;
 use crate::router::scan::{self, ScanPage};
 use xcron_core::apply::{TimerKind, View, timers_of};
 use xcron_core::secondary_index;
-use xcron_core::secondary_index::{Facet, facets_of, id_text};
+use xcron_core::secondary_index::{IndexTerm, id_text, index_terms_of};
 use xcron_core::task::{Life, TaskState};
 use xcron_storage::store::group::TaskRow;
 use xcron_storage::store::{GroupStore, Scanned, StoreError, key};
@@ -38,7 +38,7 @@ pub(super) struct TaskPageQuery {
     pub(super) group: GroupId,
     pub(super) namespace: String,
     /// If set, only tasks with this secondary index entry, such as a label, are listed.
-    pub(super) facet: Option<Facet>,
+    pub(super) index_term: Option<IndexTerm>,
     pub(super) from: Vec<u8>,
     pub(super) is_linearizable: bool,
 }
@@ -66,12 +66,12 @@ pub(super) enum Timeline {
 
 /// Returns the secondary index entry that all tasks of a namespace have. Returns `None` for the `default` namespace,
 /// which is not indexed.
-fn facet_of(namespace: &str) -> Option<Facet> {
-    (namespace != DEFAULT).then(|| Facet::Label(secondary_index::namespace(namespace)))
+fn index_term_of(namespace: &str) -> Option<IndexTerm> {
+    (namespace != DEFAULT).then(|| IndexTerm::Label(secondary_index::namespace(namespace)))
 }
 
 pub(super) fn is_in(state: &TaskState, namespace: &str) -> bool {
-    state.life != Life::Deleted && state.extract.id.as_ref().map_or(DEFAULT, TaskId::namespace) == namespace
+    state.life != Life::Deleted && state.definition_summary.id.as_ref().map_or(DEFAULT, TaskId::namespace) == namespace
 }
 
 /// The keys of all tasks of the namespace in the group. `None` if there are more than `tasks_max`.
@@ -80,7 +80,7 @@ pub(super) fn namespace_keys_if_at_most(
     namespace: &str,
     tasks_max: usize,
 ) -> Result<Option<Vec<TaskKey>>, StoreError> {
-    if store.facet_count(Facet::pending(namespace))?.tasks > tasks_max as u64 {
+    if store.index_count(IndexTerm::pending(namespace))?.tasks > tasks_max as u64 {
         return Ok(None);
     }
 
@@ -173,21 +173,24 @@ impl TaskPageQuery {
         self.read_matching(store, keys, None).await
     }
 
-    /// Returns the keys of the remaining tasks with the requested facet (a secondary index entry, such as a label), if
+    /// Returns the keys of the remaining tasks with the requested index term (a secondary index entry, such as a label), if
     /// there are at most `FEW_ROWS`. Returns `None` if this shortcut does not apply.
     fn remaining_keys_if_few(&self, store: &GroupStore) -> Result<Option<Vec<TaskKey>>, StoreError> {
-        let Some(facet) = self.facet else { return Ok(None) };
+        let Some(index_term) = self.index_term else {
+            return Ok(None);
+        };
         if has_few_tasks(store, &self.namespace)? {
             return Ok(None);
         }
 
-        let indexed = store.with_facet_bounded(facet, &self.from, FEW_ROWS + 1)?;
+        let indexed = store.with_index_term_bounded(index_term, &self.from, FEW_ROWS + 1)?;
         let all = indexed.filter(|indexed| indexed.found.len() <= FEW_ROWS && indexed.stopped_at.is_none());
         Ok(all.map(|all| all.found.into_iter().map(|(_, key)| key).collect()))
     }
 
     fn matches_filter(&self, state: &TaskState) -> bool {
-        is_in(state, &self.namespace) && (self.facet).is_none_or(|facet| facets_of(state).any(|own| own == facet))
+        is_in(state, &self.namespace)
+            && (self.index_term).is_none_or(|index_term| index_terms_of(state).any(|own| own == index_term))
     }
 
     /// Scans up to `rows_max` rows for tasks that match the query. Uses an index if there is one, and otherwise scans
@@ -215,13 +218,13 @@ impl TaskPageQuery {
         from: &[u8],
         rows_max: usize,
     ) -> Result<Option<ScanPage<TaskKey>>, StoreError> {
-        let filter_index = self.facet;
+        let filter_index = self.index_term;
         // This is `None` for the `default` namespace, which has no index.
-        let namespace_index = facet_of(&self.namespace);
+        let namespace_index = index_term_of(&self.namespace);
 
         for index in [filter_index, namespace_index].into_iter().flatten() {
             // This is `None` if so many tasks have the property that the store no longer indexes it.
-            let task_keys = scan::tasks_with_facet(store, index, from, rows_max)?;
+            let task_keys = scan::tasks_with_index_term(store, index, from, rows_max)?;
             if task_keys.is_some() {
                 return Ok(task_keys);
             }

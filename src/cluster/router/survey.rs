@@ -17,7 +17,7 @@ use xcron_core::directory::Directory;
 use xcron_core::features::overdue::assess::{Assessment, OverdueContext, may_owe};
 use xcron_core::features::overdue::gone;
 use xcron_core::features::overdue::summary::WorkSummary;
-use xcron_core::secondary_index::{Facet, WITH_PERIOD, WITH_UNFINISHED_PERIOD, facets_of, periodic};
+use xcron_core::secondary_index::{IndexTerm, WITH_PERIOD, WITH_UNFINISHED_PERIOD, index_terms_of, periodic};
 use xcron_core::target::Target;
 use xcron_core::task::{Outcome, Task, TaskState};
 use xcron_runtime::fair_queue::FairQueue;
@@ -28,7 +28,7 @@ use xcron_types::id::{GroupId, TaskId, TaskKey};
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum WorkIndex {
-    Facet(Facet),
+    IndexTerm(IndexTerm),
     /// The entries of the due index (the group's timers, sorted by time) whose time has passed.
     Due,
 }
@@ -86,12 +86,12 @@ impl WorkIndex {
     /// The indexes of unfinished work. A task that is in several is counted only in the first. Every task with `period` is read,
     /// because a skipped due time leaves a period unfinished without changing the task.
     pub const ALL: [Self; 7] = [
-        Self::Facet(Facet::Label(WITH_UNFINISHED_PERIOD)),
-        Self::Facet(Facet::Label(WITH_PERIOD)),
-        Self::Facet(Facet::Retrying),
-        Self::Facet(Facet::Running),
-        Self::Facet(Facet::Failed),
-        Self::Facet(Facet::Paused),
+        Self::IndexTerm(IndexTerm::Label(WITH_UNFINISHED_PERIOD)),
+        Self::IndexTerm(IndexTerm::Label(WITH_PERIOD)),
+        Self::IndexTerm(IndexTerm::Retrying),
+        Self::IndexTerm(IndexTerm::Running),
+        Self::IndexTerm(IndexTerm::Failed),
+        Self::IndexTerm(IndexTerm::Paused),
         Self::Due,
     ];
 
@@ -101,14 +101,14 @@ impl WorkIndex {
     }
 
     pub fn recurring() -> Self {
-        Self::Facet(Facet::Label(periodic()))
+        Self::IndexTerm(IndexTerm::Label(periodic()))
     }
 
     /// Returns a test for the tasks that a search of this index must assess. The recurring tasks with periods are left
     /// to their own index, because assessing them is most of an idle node's work.
     pub fn needs_assessment(self) -> fn(&TaskState) -> bool {
         if self == Self::recurring() {
-            |state| !facets_of(state).any(|facet| facet == Facet::Label(WITH_PERIOD))
+            |state| !index_terms_of(state).any(|index_term| index_term == IndexTerm::Label(WITH_PERIOD))
         } else {
             |_| true
         }
@@ -124,7 +124,7 @@ impl WorkIndex {
         limit: usize,
     ) -> Result<(Vec<WorkCandidate>, Option<IndexPosition>), StoreError> {
         match self {
-            Self::Facet(facet) => read_facet_index(store, facet, from, limit),
+            Self::IndexTerm(index_term) => read_secondary_index(store, index_term, from, limit),
             Self::Due => read_due_index(store, from, before_ms, limit),
         }
     }
@@ -149,7 +149,8 @@ impl WorkIndex {
 
 /// Returns the first of [`WorkIndex::scanned`] that lists the task.
 fn first_index_listing(task: &SurveyedTask) -> WorkIndex {
-    let lists_task = |index: &WorkIndex| facets_of(&task.state).any(|facet| WorkIndex::Facet(facet) == *index);
+    let lists_task =
+        |index: &WorkIndex| index_terms_of(&task.state).any(|index_term| WorkIndex::IndexTerm(index_term) == *index);
     match WorkIndex::ALL.into_iter().find(lists_task) {
         Some(index) => index,
         None if task.ending_run.is_some() => WorkIndex::recurring(),
@@ -160,15 +161,15 @@ fn first_index_listing(task: &SurveyedTask) -> WorkIndex {
 /// Candidates from one index, and the position of the next page, if there is one.
 type CandidatePage = (Vec<WorkCandidate>, Option<IndexPosition>);
 
-/// Reads up to `limit` tasks from the secondary index of those that have `facet`, a property such as being paused. Also
+/// Reads up to `limit` tasks from the secondary index of those that have `index_term`, a property such as being paused. Also
 /// returns the position of the next page.
-fn read_facet_index(
+fn read_secondary_index(
     store: &GroupStore,
-    facet: Facet,
+    index_term: IndexTerm,
     from: &IndexPosition,
     limit: usize,
 ) -> Result<CandidatePage, StoreError> {
-    let Some(page) = scan::facet_index(store, facet, &from.row_key, limit)? else {
+    let Some(page) = scan::secondary_index_table(store, index_term, &from.row_key, limit)? else {
         // The store keeps no index for this property. That cannot hide any work: callers ask only about properties that
         // indicate unfinished work, and those all have an index.
         return Ok((Vec::new(), None));
@@ -274,7 +275,7 @@ impl SurveyedTask {
     }
 
     pub(super) fn namespace(&self) -> Option<&str> {
-        self.state.extract.id.as_ref().map(TaskId::namespace)
+        self.state.definition_summary.id.as_ref().map(TaskId::namespace)
     }
 
     pub fn assess<'a>(&'a self, context: &'a OverdueContext) -> Assessment<'a> {

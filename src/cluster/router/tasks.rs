@@ -21,7 +21,7 @@ use xcron_core::apply::View;
 use xcron_core::forecast::exact::CountedMinutes;
 use xcron_core::intent::{Request, Written};
 use xcron_core::reason::Reason;
-use xcron_core::secondary_index::{Facet, FoundBy};
+use xcron_core::secondary_index::{FoundBy, IndexTerm};
 use xcron_core::target::Target;
 use xcron_core::task::revisions::Revisions;
 use xcron_core::task::{TaskState, TaskView};
@@ -108,7 +108,9 @@ impl Tasks for Router {
 
     fn find(&self, index: FoundBy, Cursor { group, row }: Cursor) -> BoxFuture<'_, CallResult<Page>> {
         match index {
-            FoundBy::Facet(facet) => Box::pin(self.fetch_task_page(group, reads::FindByFacet(group, facet, row))),
+            FoundBy::IndexTerm(index_term) => {
+                Box::pin(self.fetch_task_page(group, reads::FindByIndexTerm(group, index_term, row)))
+            }
             FoundBy::Ids(start) => Box::pin(self.fetch_task_page(group, reads::FindByIds(group, start, row))),
         }
     }
@@ -129,20 +131,20 @@ impl Tasks for Router {
         Box::pin(self.next_dues(None, from, before_ms, limit))
     }
 
-    /// Lists a page of a namespace's tasks. `facet` limits the list to tasks with an indexed property, such as a label.
+    /// Lists a page of a namespace's tasks. `index_term` limits the list to tasks with an indexed property, such as a label.
     ///
     /// A page comes from one Raft group. The cursor `from` names that group, and the row at which to continue.
     fn page_of<'r>(
         &'r self,
         namespace: &'r Namespace,
-        facet: Option<Facet>,
+        index_term: Option<IndexTerm>,
         from: Cursor,
         consistency: Consistency,
     ) -> BoxFuture<'r, CallResult<Page>> {
         let query = TaskPageQuery {
             group: from.group,
             namespace: namespace.to_string(),
-            facet,
+            index_term,
             from: from.row,
             is_linearizable: consistency == Consistency::Linearizable,
         };

@@ -14,10 +14,10 @@ use crate::router::directory::requests::EditDirectoryAt;
 use crate::router::rpc::GroupRequest;
 use xcron_core::directory::{Directory, Edit};
 use xcron_core::intent::{Condition, Intent};
-use xcron_core::op::{AttemptResult, FireRef, Op, Reply, Settle, Skipped};
+use xcron_core::op::{AttemptResult, FireRef, Op, RecordAttempt, Reply, Skipped};
 use xcron_core::reason::Reason;
 use xcron_core::release::RELEASE;
-use xcron_core::secondary_index::{Facet, FoundBy, label};
+use xcron_core::secondary_index::{FoundBy, IndexTerm, label};
 use xcron_core::target::target_of;
 use xcron_core::task::testing::{cron, once};
 use xcron_core::task::{Definition, FireKey};
@@ -272,7 +272,7 @@ async fn a_replacement_begins_after_the_last_fired_due() {
         skipped: Skipped::default(),
         next_due_ms: Some(due_ms + 3_600_000),
     };
-    let settle = Settle {
+    let settle = RecordAttempt {
         took_ms: None,
         of,
         attempt: 1,
@@ -282,7 +282,7 @@ async fn a_replacement_begins_after_the_last_fired_due() {
         at_ms: due_ms,
         expire_ms: 0,
     };
-    let done = group.propose(&Op::Settle(settle)).await;
+    let done = group.propose(&Op::RecordAttempt(settle)).await;
     assert_eq!(done, Ok(Reply::Done));
     assert_eq!(write(&router, 2, hourly("http://z/")).await, Ok(3));
     assert_eq!(next_due().await, due_ms + 3_600_000);
@@ -314,14 +314,14 @@ async fn tasks_are_found_by_label_target_and_failed_fires() {
         assert_eq!(page.next, None);
         page.tasks.iter().map(|view| view.task.id.to_string()).collect()
     };
-    let find = async |facet| found(FoundBy::Facet(facet)).await;
+    let find = async |index_term| found(FoundBy::IndexTerm(index_term)).await;
     for (start, ids) in [("/", &["t", "u"][..]), ("/t", &["t"]), ("/tt", &[]), ("t", &[])] {
         assert_eq!(found(FoundBy::Ids(start.to_owned())).await, ids, "{start}");
     }
-    assert_eq!(find(Facet::Label(label("team", "a"))).await, ["t"]);
-    assert_eq!(find(Facet::Label(label("team", "b"))).await, [""; 0]);
-    assert_eq!(find(Facet::target(target_of("http://y/other"))).await, ["t"]);
-    assert_eq!(find(Facet::Failed).await, [""; 0]);
+    assert_eq!(find(IndexTerm::Label(label("team", "a"))).await, ["t"]);
+    assert_eq!(find(IndexTerm::Label(label("team", "b"))).await, [""; 0]);
+    assert_eq!(find(IndexTerm::target(target_of("http://y/other"))).await, ["t"]);
+    assert_eq!(find(IndexTerm::Failed).await, [""; 0]);
     let group = cluster.copy(leader);
     let of = FireRef {
         key: id("t").key(),
@@ -332,7 +332,7 @@ async fn tasks_are_found_by_label_target_and_failed_fires() {
         skipped: Skipped::default(),
         next_due_ms: None,
     };
-    let settle = Settle {
+    let settle = RecordAttempt {
         took_ms: None,
         of,
         attempt: 1,
@@ -342,8 +342,8 @@ async fn tasks_are_found_by_label_target_and_failed_fires() {
         at_ms: 7,
         expire_ms: 1 << 42,
     };
-    assert_eq!(group.propose(&Op::Settle(settle)).await, Ok(Reply::Done));
-    assert_eq!(find(Facet::Failed).await, ["t"]);
+    assert_eq!(group.propose(&Op::RecordAttempt(settle)).await, Ok(Reply::Done));
+    assert_eq!(find(IndexTerm::Failed).await, ["t"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -18,7 +18,7 @@ impl<V: View> Batch<'_, V> {
         let Some(state) = loaded.state.as_mut() else {
             return Ok(());
         };
-        let limit = state.extract.history;
+        let limit = state.definition_summary.history;
         let least = if is_tracking {
             state.history_min().div_ceil(HISTORY_PAGE_OUTCOMES)
         } else {

@@ -8,7 +8,7 @@ use crate::auxiliary::AuxKey;
 use crate::directory::Directory;
 use crate::group::digest_of_row;
 use crate::reason::Reason;
-use crate::secondary_index::{Facet, facets_of, listed_id};
+use crate::secondary_index::{IndexTerm, index_terms_of, listed_id};
 use crate::stored;
 use crate::task::{Outcome, TaskState, Verdict};
 use xcron_types::id::{TaskId, TaskKey};
@@ -24,12 +24,12 @@ pub struct DueChange {
     pub after: Option<DueEntry>,
 }
 
-/// A task gets a facet, or loses it.
+/// A task gets an index term, or loses it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct FacetChange {
-    pub facet: Facet,
+pub struct IndexChange {
+    pub index_term: IndexTerm,
     pub key: TaskKey,
-    /// Whether the task has the facet after the batch.
+    /// Whether the task has the index term after the batch.
     pub is_there: bool,
 }
 
@@ -101,8 +101,8 @@ pub struct Changes {
     pub auxiliary: Vec<(AuxKey, Option<Vec<u8>>)>,
     /// Entries of the due index that are added, removed, or must be read again.
     pub dues: Vec<DueChange>,
-    /// Facets that tasks get or lose.
-    pub facets: Vec<FacetChange>,
+    /// Index terms that tasks get or lose.
+    pub index_terms: Vec<IndexChange>,
     pub ids: Vec<IdChange>,
     /// Tasks whose queued fires must not start any more.
     pub cancelled: Vec<TaskKey>,
@@ -137,7 +137,7 @@ fn has_new_run_beside_calendar(loaded: &LoadedTask) -> bool {
         return false;
     };
     let keeps_due_time = after.next_due_ms == before.next_due_ms;
-    after.extract.calendar.is_some() && keeps_due_time && runs_to_send(after) > runs_to_send(before)
+    after.definition_summary.calendar.is_some() && keeps_due_time && runs_to_send(after) > runs_to_send(before)
 }
 
 /// Adds the changes of one task to `changes`. Takes the digest of all rows and returns the new one.
@@ -179,15 +179,15 @@ pub(crate) fn collect(key: TaskKey, loaded: &mut LoadedTask, changes: &mut Chang
     };
     let put = after.iter().filter(|(at, entry)| is_new(at, entry));
     changes.dues.extend(dropped.chain(put.map(|(at, _)| at)).map(change));
-    collect_facets(key, (loaded.stored_state.as_ref(), loaded.state.as_ref()), changes);
+    collect_index_terms(key, (loaded.stored_state.as_ref(), loaded.state.as_ref()), changes);
     let row = loaded.state.as_ref().map(stored::encode_state);
     let digest_after = row.as_ref().map_or(0, |row| digest_of_row(key, row));
     changes.states.push((key, row));
     digest.wrapping_sub(loaded.digest_before).wrapping_add(digest_after)
 }
 
-/// Adds the facets, and the id, that the task has on only one side of the batch.
-fn collect_facets(key: TaskKey, (before, after): (Option<&TaskState>, Option<&TaskState>), changes: &mut Changes) {
+/// Adds the index terms, and the id, that the task has on only one side of the batch.
+fn collect_index_terms(key: TaskKey, (before, after): (Option<&TaskState>, Option<&TaskState>), changes: &mut Changes) {
     let (old, new) = (before.and_then(listed_id), after.and_then(listed_id));
     if old != new {
         let change = |id: &TaskId, is_there| IdChange {
@@ -200,15 +200,20 @@ fn collect_facets(key: TaskKey, (before, after): (Option<&TaskState>, Option<&Ta
             .extend(dropped.into_iter().chain(new.map(|id| change(id, true))));
     }
     let [mut before, mut after] =
-        [before, after].map(|state| state.map_or_else(Vec::new, |state| facets_of(state).collect()));
-    // A ledger may have a thousand failures, each with a facet.
+        [before, after].map(|state| state.map_or_else(Vec::new, |state| index_terms_of(state).collect()));
+    // A ledger may have a thousand failures, each with an index term.
     before.sort_unstable();
     after.sort_unstable();
     for (from, other, is_there) in [(&before, &after, false), (&after, &before, true)] {
-        let new = from.iter().copied().filter(|facet| other.binary_search(facet).is_err());
-        changes
-            .facets
-            .extend(new.map(|facet| FacetChange { facet, key, is_there }));
+        let new = from
+            .iter()
+            .copied()
+            .filter(|index_term| other.binary_search(index_term).is_err());
+        changes.index_terms.extend(new.map(|index_term| IndexChange {
+            index_term,
+            key,
+            is_there,
+        }));
     }
 }
 

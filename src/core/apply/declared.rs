@@ -15,7 +15,9 @@ impl<V: View> Batch<'_, V> {
         let may_have_ended_early = self.load_state(key)?.is_some_and(|state| {
             let is_expiring = state.expire_ms.is_some_and(|expire_ms| expire_ms <= at_ms);
             // Only a client's write ends a one-shot early. This spares most timers the read of their definition.
-            is_expiring && state.life == Life::Finished && (state.is_recurring() || !state.answered.is_empty())
+            is_expiring
+                && state.life == Life::Finished
+                && (state.is_recurring() || !state.idempotency_records.is_empty())
         });
         if !may_have_ended_early || !self.follows(ApplyRule::KeepWork)? {
             return Ok(false);

@@ -66,7 +66,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Adds the lost runs among the outcomes from `first_new_outcome` on to the task's open failures.
     pub(super) fn keep_lost_runs(&mut self, key: TaskKey, first_new_outcome: usize) -> Result<(), V::Error> {
-        let Some(state) = self.state_mut(key).filter(|state| state.extract.is_template) else {
+        let Some(state) = self.state_mut(key).filter(|state| state.definition_summary.is_template) else {
             return Ok(());
         };
         let is_skipped_run =

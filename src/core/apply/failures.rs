@@ -203,7 +203,9 @@ impl<V: View> Batch<'_, V> {
     /// has the `{{last_success}}` placeholder, because the receiver then processes everything since that time.
     fn success_covers_earlier_runs(&mut self, key: TaskKey) -> Result<bool, V::Error> {
         // Only templates have placeholders. The state has a copy of that flag, which saves reading the definition.
-        let is_template = self.state_mut(key).is_some_and(|state| state.extract.is_template);
+        let is_template = self
+            .state_mut(key)
+            .is_some_and(|state| state.definition_summary.is_template);
         if !is_template {
             return Ok(false);
         }
@@ -235,7 +237,7 @@ fn needs_recovery_alert(outcome: &Outcome) -> bool {
 /// Gives later runs the due time of the successful `run` in their `{{last_success}}` placeholder, unless they have a
 /// later time already. Backfills and runs with their own body do not count.
 fn update_last_success_placeholder(state: &mut TaskState, run: RunRef) {
-    let has_placeholders = state.extract.is_template;
+    let has_placeholders = state.definition_summary.is_template;
     if has_placeholders && run.continues_last_success() {
         let placeholder_values = &mut state.templated;
         placeholder_values.note_success(Some(run.due_ms));
@@ -356,7 +358,7 @@ fn successes(state: &TaskState) -> impl Iterator<Item = &Outcome> {
 
 /// Whether the task is a one-shot whose runs all send the same request.
 fn is_one_shot_without_placeholders(state: &TaskState) -> bool {
-    !state.is_recurring() && !state.extract.is_template
+    !state.is_recurring() && !state.definition_summary.is_template
 }
 
 /// Whether an edit has started the task's schedule afresh since it made `run`. Only such an edit raises the revision

@@ -2,14 +2,14 @@
 
 use crate::apply::{Batch, Tally, View};
 use crate::features::jobs::job_of_attempt;
-use crate::op::{AttemptResult, Claim, FireRef, Reply, Reschedule, Settle, Skipped};
+use crate::op::{AttemptResult, Claim, FireRef, RecordAttempt, Reply, Reschedule, Skipped};
 use crate::reason::Reason;
 use crate::task::{AttemptRecord, FireKey, Life, LiveFire, Outcome, Phase, TaskState, Trigger, Verdict};
 use xcron_types::id::NodeId;
 use xcron_types::limits::{ATTEMPTS_KEPT, LIVE_FIRES_MAX, RESULTS_MAX};
 
 impl<V: View> Batch<'_, V> {
-    pub(crate) fn settle(&mut self, settle: &Settle) -> Result<Reply, V::Error> {
+    pub(crate) fn settle(&mut self, settle: &RecordAttempt) -> Result<Reply, V::Error> {
         let of = &settle.of;
         if of.generation != self.group.generation {
             return Ok(Reply::Stale);
@@ -142,7 +142,7 @@ impl<V: View> Batch<'_, V> {
 }
 
 /// Adds the attempt to the history, if one was made.
-fn record_attempt(state: &mut TaskState, settle: &Settle, node: NodeId, log_index: u64) {
+fn record_attempt(state: &mut TaskState, settle: &RecordAttempt, node: NodeId, log_index: u64) {
     let Some(took_ms) = settle.took_ms else { return };
     state.attempts.push(AttemptRecord {
         fire: settle.of.fire,
@@ -162,7 +162,7 @@ fn record_attempt(state: &mut TaskState, settle: &Settle, node: NodeId, log_inde
 
 /// Adds the attempt to a fire that was cancelled while the attempt was being made. Its outcome stays "cancelled", but it must not say
 /// that no request was sent.
-fn complete_cancelled(state: &mut TaskState, settle: &Settle, node: NodeId, log_index: u64) {
+fn complete_cancelled(state: &mut TaskState, settle: &RecordAttempt, node: NodeId, log_index: u64) {
     let is_of = |outcome: &&mut Outcome| {
         outcome.fire == settle.of.fire
             && outcome.revision == settle.of.revision
@@ -177,7 +177,11 @@ fn complete_cancelled(state: &mut TaskState, settle: &Settle, node: NodeId, log_
 }
 
 /// Adds the attempt to the history, unless it is there. Returns whether it has added one.
-pub(crate) fn record_new_attempt(state: &mut TaskState, settle: &Settle, (node, log_index): (NodeId, u64)) -> bool {
+pub(crate) fn record_new_attempt(
+    state: &mut TaskState,
+    settle: &RecordAttempt,
+    (node, log_index): (NodeId, u64),
+) -> bool {
     let is_known = |known: &AttemptRecord| known.fire == settle.of.fire && known.number == settle.attempt;
     let is_new = settle.took_ms.is_some() && !state.attempts.iter().any(is_known);
     if is_new {
@@ -187,7 +191,7 @@ pub(crate) fn record_new_attempt(state: &mut TaskState, settle: &Settle, (node, 
 }
 
 /// The final verdict after an attempt, or the time of the next attempt as the error.
-fn verdict(settle: &Settle, is_claimed: bool, is_full: bool) -> Result<Verdict, u64> {
+fn verdict(settle: &RecordAttempt, is_claimed: bool, is_full: bool) -> Result<Verdict, u64> {
     match settle.result {
         // The request of a claimed fire is sent once at most, even if its leader asks for a retry. Old logs have
         // retries after an unknown result.
@@ -278,7 +282,7 @@ pub(crate) fn skip(state: &mut TaskState, from_ms: u64, count: u64, reason: Reas
     conclude(state, skipped, tally);
 }
 
-fn outcome(fire: FireKey, settle: &Settle, verdict: Verdict) -> Outcome {
+fn outcome(fire: FireKey, settle: &RecordAttempt, verdict: Verdict) -> Outcome {
     Outcome {
         fire,
         revision: settle.of.revision,
@@ -301,7 +305,7 @@ pub(crate) fn conclude(state: &mut TaskState, mut outcome: Outcome, tally: &mut 
         *state.counts.of(outcome.verdict) += outcome.count;
     }
     tally.count(&outcome);
-    if state.extract.is_template {
+    if state.definition_summary.is_template {
         state.templated.note_success(outcome.success_ms());
     }
     if trigger == Trigger::Result {
@@ -317,7 +321,7 @@ pub(crate) fn conclude(state: &mut TaskState, mut outcome: Outcome, tally: &mut 
 
 /// Queues the call that tells the client of this outcome, if the task asks for it.
 fn queue_result(state: &mut TaskState, outcome: Outcome) {
-    let is_told = (state.extract.on_result).is_some_and(|call| call.when.includes(outcome.verdict));
+    let is_told = (state.definition_summary.on_result).is_some_and(|call| call.when.includes(outcome.verdict));
     if !is_told || outcome.reason == Reason::NothingDue || state.results.len() >= RESULTS_MAX {
         return;
     }
@@ -344,7 +348,7 @@ pub(crate) fn cancel_all(state: &mut TaskState, at_ms: u64, reason: Reason, tall
     }
     let next = state.next_due_ms.take().map(FireKey::scheduled);
     state.dues_past += u64::from(next.is_some());
-    state.extract.stays_pending &= reason != Reason::Gone;
+    state.definition_summary.stays_pending &= reason != Reason::Gone;
     // The target ends the task, but the client is still told of it.
     let is_kept = |live: &LiveFire| match live.fire.trigger {
         Trigger::Result => reason == Reason::Gone,
@@ -408,7 +412,10 @@ pub(crate) fn cancel(
 
 /// Marks the task as finished if nothing is due any more.
 pub(crate) fn finish_if_done(state: &mut TaskState, expire_ms: u64) {
-    if state.next_due_ms.is_none() && state.live.is_empty() && !state.extract.stays_pending && !state.ledger_has_work()
+    if state.next_due_ms.is_none()
+        && state.live.is_empty()
+        && !state.definition_summary.stays_pending
+        && !state.ledger_has_work()
     {
         state.life = Life::Finished;
         // Its children may still ask for its periods.

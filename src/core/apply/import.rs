@@ -85,11 +85,11 @@ fn set_runs(state: &mut TaskState, runs: &ExportedRuns, id_revision: u32) {
     state.dues_past = runs.dues_past;
     state.begun = state.begun.max(runs.begun);
     state.counts = runs.counts;
-    state.extract.stays_pending &= !runs.has_ended;
+    state.definition_summary.stays_pending &= !runs.has_ended;
 
     let last_success_ms = state.last_success_ms();
     state.templated = runs.templated.clone();
-    if state.extract.is_template {
+    if state.definition_summary.is_template {
         state.templated.note_success(last_success_ms);
     }
 

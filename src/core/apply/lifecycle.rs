@@ -356,7 +356,7 @@ fn inherit_from_deleted(state: &mut TaskState, old: TaskState, create_request: S
     // Keep the records of past jobs, requests (`answered`) and deletes (`lifecycle`), in order to recognise late
     // duplicates of them.
     state.jobs = old.jobs;
-    state.answered = old.answered;
+    state.idempotency_records = old.idempotency_records;
     state.lifecycle = old.lifecycle;
     state.has_revisions = old.has_revisions;
     remember_request(state, create_request);

@@ -10,7 +10,7 @@ use crate::history::ApplyRule;
 use crate::op::{Amend, Backfill, Redrive, Reply, SkipNext};
 use crate::reason::Reason;
 use crate::secondary_index::WITH_PERIOD;
-use crate::stored::extract_as;
+use crate::stored::definition_summary_as;
 use crate::task::{FireKey, Life, TaskState, Trigger};
 use xcron_types::limits::REPLAYS_MAX;
 
@@ -69,7 +69,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Open fires go on with the new content, as after any update that keeps the schedule.
     pub(crate) fn amend(&mut self, amend: &Amend<'_>) -> Result<Reply, V::Error> {
-        let mut extract = extract_as(&amend.task, self.follows(ApplyRule::TrackRuns)?);
+        let mut summary = definition_summary_as(&amend.task, self.follows(ApplyRule::TrackRuns)?);
         let keeps_history = self.follows(ApplyRule::KeepWork)?;
         let (loaded, tally) = self.load_task(amend.key)?;
         let found = loaded.state_at_revision(amend.revision.saturating_sub(1));
@@ -77,17 +77,20 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Changed);
         };
 
-        let has_period = state.ledger.is_some() || extract.labels.contains(&WITH_PERIOD);
+        let has_period = state.ledger.is_some() || summary.labels.contains(&WITH_PERIOD);
         // The schedule stays over.
-        extract.stays_pending = false;
-        if extract.on_result.is_none() {
+        summary.stays_pending = false;
+        if summary.on_result.is_none() {
             cancel_results(state, amend.stamp.at_ms, Reason::Updated, tally);
         }
         // A task that is kept only for its history may now have a shorter one. Its next expiry decides anew.
-        if keeps_history && extract.history != state.extract.history && state.expire_ms == end_of_history_ms(state) {
+        if keeps_history
+            && summary.history != state.definition_summary.history
+            && state.expire_ms == end_of_history_ms(state)
+        {
             state.expire_ms = state.expire_ms.min(Some(amend.expire_ms));
         }
-        (state.revision, state.target, state.extract) = (amend.revision, amend.target, extract);
+        (state.revision, state.target, state.definition_summary) = (amend.revision, amend.target, summary);
         state.carried = state.carried.saturating_add(1);
         if state.life == Life::Pending {
             finish_if_done(state, amend.expire_ms);

@@ -2,7 +2,7 @@
 
 use crate::apply::{Batch, View};
 use crate::history::ApplyRule;
-use crate::op::{AttemptResult, Op, Reply, Settle};
+use crate::op::{AttemptResult, Op, RecordAttempt, Reply};
 use crate::task::run_failures::FailureClass;
 use xcron_types::id::TaskKey;
 
@@ -26,7 +26,7 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    fn record_run_failure(&mut self, key: TaskKey, attempt: &Settle) {
+    fn record_run_failure(&mut self, key: TaskKey, attempt: &RecordAttempt) {
         let Some(state) = self.state_mut(key) else { return };
 
         let fire = attempt.of.fire;

@@ -28,7 +28,7 @@ impl<V: View> Batch<'_, V> {
 
 /// When the stated history of a finished task ends. `None` if there is no such history.
 pub(super) fn end_of_history_ms(state: &TaskState) -> Option<u64> {
-    let limit = state.extract.history;
+    let limit = state.definition_summary.history;
     if state.life != Life::Finished || !limit.is_stated() {
         return None;
     }

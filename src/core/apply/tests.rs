@@ -13,16 +13,17 @@ use std::convert::Infallible;
 
 use super::*;
 use crate::op::{
-    AttemptResult, Claim, Create, Delete, FireRef, Passed, Pause, Replace, Resume, Run, Settle, Skipped, Stamp, Touch,
+    AttemptResult, Claim, Create, Delete, FireRef, Passed, Pause, RecordAttempt, Replace, Resume, Run, Skipped, Stamp,
+    Touch,
 };
 use crate::reason::Reason;
-use crate::secondary_index::{Facet, facets_of, label};
+use crate::secondary_index::{IndexTerm, index_terms_of, label};
 use crate::stored;
 use crate::target::Target;
 use crate::task::testing::{once, task};
 use crate::task::{Counts, FireKey, HistoryPage, LiveFire, Phase, Task, Trigger, Verdict};
 use xcron_types::id::TaskId;
-use xcron_types::limits::{ANSWERED_KEPT, FAILED_KEPT, LIVE_FIRES_MAX, OUTCOMES_KEPT, REPLAYS_MAX};
+use xcron_types::limits::{FAILED_KEPT, IDEMPOTENCY_RECORDS_KEPT, LIVE_FIRES_MAX, OUTCOMES_KEPT, REPLAYS_MAX};
 
 const TARGET: Target = Target([9; 16]);
 const OTHER_TARGET: Target = Target([10; 16]);
@@ -34,7 +35,7 @@ struct Model {
     tasks: RefCell<BTreeMap<TaskKey, Task>>,
     dues: RefCell<BTreeMap<(u64, TaskKey), DueEntry>>,
     pages: RefCell<BTreeMap<(TaskKey, u32), HistoryPage>>,
-    facets: RefCell<BTreeSet<(TaskKey, Facet)>>,
+    index_terms: RefCell<BTreeSet<(TaskKey, IndexTerm)>>,
     group: RefCell<GroupState>,
 }
 
@@ -75,14 +76,19 @@ impl Model {
                 .map(|bytes| stored::decode_page(bytes).expect("just encoded"));
             put(&mut self.pages.borrow_mut(), (*key, *number), page);
         }
-        for FacetChange { facet, key, is_there } in &changes.facets {
-            let mut facets = self.facets.borrow_mut();
+        for IndexChange {
+            index_term,
+            key,
+            is_there,
+        } in &changes.index_terms
+        {
+            let mut index_terms = self.index_terms.borrow_mut();
             let is_changed = if *is_there {
-                facets.insert((*key, *facet))
+                index_terms.insert((*key, *index_term))
             } else {
-                facets.remove(&(*key, *facet))
+                index_terms.remove(&(*key, *index_term))
             };
-            let is_counted = matches!(facet, Facet::Target(_) | Facet::Failed);
+            let is_counted = matches!(index_term, IndexTerm::Target(_) | IndexTerm::Failed);
             assert!(is_changed || !is_counted, "the store counts the tasks by the changes");
         }
         for due in &changes.dues {
@@ -117,7 +123,7 @@ impl Model {
             );
             assert!(state.live.is_sorted_by_key(|live| live.fire));
             assert!(state.live.iter().filter(|live| live.is_claimed()).count() <= 1);
-            assert!(state.answered.len() <= ANSWERED_KEPT);
+            assert!(state.idempotency_records.len() <= IDEMPOTENCY_RECORDS_KEPT);
             assert_eq!(state.life == Life::Pending, state.expire_ms.is_none());
             assert!(state.waiting() <= LIVE_FIRES_MAX && state.outcomes.len() <= OUTCOMES_KEPT);
             assert!(state.replays() <= REPLAYS_MAX && state.failures.recent().len() <= FAILED_KEPT);
@@ -125,13 +131,13 @@ impl Model {
         }
         assert_eq!(*self.dues.borrow(), wanted);
         let states = self.states.borrow();
-        let facets = states
+        let index_terms = states
             .iter()
-            .flat_map(|(key, state)| facets_of(state).map(|facet| (*key, facet)));
+            .flat_map(|(key, state)| index_terms_of(state).map(|index_term| (*key, index_term)));
         assert_eq!(
-            *self.facets.borrow(),
-            facets.collect(),
-            "the facets are those of the states"
+            *self.index_terms.borrow(),
+            index_terms.collect(),
+            "the index terms are those of the states"
         );
         let pages = states.iter().flat_map(|(key, state)| {
             let numbers = state.pages.first..state.pages.end;
@@ -242,8 +248,8 @@ fn claim(of: FireRef, attempt: u16) -> Op<'static> {
     })
 }
 
-fn settled(of: FireRef, attempt: u16, result: AttemptResult) -> Settle {
-    Settle {
+fn settled(of: FireRef, attempt: u16, result: AttemptResult) -> RecordAttempt {
+    RecordAttempt {
         took_ms: None,
         of,
         attempt,
@@ -256,7 +262,7 @@ fn settled(of: FireRef, attempt: u16, result: AttemptResult) -> Settle {
 }
 
 fn settle(of: FireRef, attempt: u16, result: AttemptResult) -> Op<'static> {
-    Op::Settle(settled(of, attempt, result))
+    Op::RecordAttempt(settled(of, attempt, result))
 }
 
 fn led_with_task() -> Model {
@@ -298,7 +304,7 @@ fn the_labels_follow_the_definition() {
         stored::encode_task(&task)
     };
     let model = led_with_task();
-    assert_eq!(model.state_of("a").extract.labels, [0_u64; 0]);
+    assert_eq!(model.state_of("a").definition_summary.labels, [0_u64; 0]);
     let Op::Create(plain) = create("l", 100) else {
         unreachable!()
     };
@@ -306,7 +312,7 @@ fn the_labels_follow_the_definition() {
         task: labelled(1).into(),
         ..plain
     }));
-    assert_eq!(model.state_of("l").extract.labels, [label("team", "1")]);
+    assert_eq!(model.state_of("l").definition_summary.labels, [label("team", "1")]);
     let Op::Replace(plain) = replace("l", "http://x/", 100, 2) else {
         unreachable!()
     };
@@ -314,7 +320,7 @@ fn the_labels_follow_the_definition() {
         task: labelled(2).into(),
         ..plain
     }));
-    assert_eq!(model.state_of("l").extract.labels, [label("team", "2")]);
+    assert_eq!(model.state_of("l").definition_summary.labels, [label("team", "2")]);
     model.check();
 }
 
@@ -537,8 +543,8 @@ fn a_claimed_fire_belongs_to_one_leadership_and_has_one_report() {
         "another leadership has claimed it"
     );
     let late = settled(first("a", 1), 1, AttemptResult::Delivered);
-    assert_eq!(model.one(Op::Settle(late.clone())), Reply::Stale);
-    let unknown = Op::Settle(Settle {
+    assert_eq!(model.one(Op::RecordAttempt(late.clone())), Reply::Stale);
+    let unknown = Op::RecordAttempt(RecordAttempt {
         took_ms: None,
         result: AttemptResult::Unknown,
         reason: Reason::Unknown,

@@ -9,7 +9,7 @@ use crate::auxiliary::{AuxKey, AuxRow, GroupTracking};
 use crate::history::ApplyRule;
 use crate::op::job::JobOp;
 use crate::op::tracking::TrackingOp;
-use crate::op::{AttemptResult, LifecycleOp, Op, Reply, Settle, Stamp};
+use crate::op::{AttemptResult, LifecycleOp, Op, RecordAttempt, Reply, Stamp};
 use crate::reason::Reason;
 use crate::secondary_index;
 use crate::task::lifecycle::{ClearedState, Restarts};
@@ -204,7 +204,7 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Changed);
         };
 
-        state.extract.labels.push(secondary_index::periodic());
+        state.definition_summary.labels.push(secondary_index::periodic());
         Ok(Reply::Done)
     }
 
@@ -341,7 +341,7 @@ impl<V: View> Batch<'_, V> {
 /// True for nearly all deletes, which therefore store no extra state.
 fn can_undelete_without_extra_state(tombstone: &TaskState, before: &TaskSnapshot) -> bool {
     !tombstone.is_recurring()
-        && tombstone.answered.len() <= 1
+        && tombstone.idempotency_records.len() <= 1
         && tombstone.outcomes.len() <= before.outcome_count + 1
         && tombstone.tracking == Tracking::default()
         && tombstone.failures.retried().is_empty()
@@ -388,7 +388,7 @@ fn task_to_track(op: &Op<'_>) -> Option<TaskKey> {
 }
 
 /// The attempt that `op` reports, if it reports a successful one.
-fn successful_attempt<'o>(op: &'o Op<'_>) -> Option<&'o Settle> {
+fn successful_attempt<'o>(op: &'o Op<'_>) -> Option<&'o RecordAttempt> {
     match op {
         Op::Attempted(attempt, _) if attempt.result == AttemptResult::Delivered => Some(attempt),
         _ => None,
@@ -396,7 +396,7 @@ fn successful_attempt<'o>(op: &'o Op<'_>) -> Option<&'o Settle> {
 }
 
 /// The identity of the run to which `attempt` belongs, if that run is recorded as failed.
-fn failed_run_of(state: &TaskState, attempt: &Settle) -> Option<RunRef> {
+fn failed_run_of(state: &TaskState, attempt: &RecordAttempt) -> Option<RunRef> {
     let revision_in_run_id = state.tracking.id_revision(attempt.of.revision);
     let run = attempt.of.fire.run(revision_in_run_id);
 
@@ -476,7 +476,7 @@ fn track_jobs(state: &mut TaskState, op: &Op<'_>, before: &TaskSnapshot) {
 
 /// Whether the task has long jobs, and its `overlap` setting forbids running two of them at once.
 fn allows_only_one_job(state: &TaskState) -> bool {
-    state.extract.has_exclusive_jobs
+    state.definition_summary.has_exclusive_jobs
 }
 
 /// If a job has started since the snapshot `before`, supersedes the workers of all other runs, so that they

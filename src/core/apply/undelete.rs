@@ -7,9 +7,9 @@ use crate::features::undelete::{cleared_state, is_cancelled_by_delete};
 use crate::history::ApplyRule;
 use crate::op::{Continuation, LifecycleOp, Op, Reply, Undelete};
 use crate::secondary_index::WITH_PERIOD;
-use crate::stored::extract_as;
+use crate::stored::definition_summary_as;
 use crate::task::tracking::Tracked;
-use crate::task::{Extract, Life, Outcome, TaskState, TaskView, Trigger, Verdict};
+use crate::task::{DefinitionSummary, Life, Outcome, TaskState, TaskView, Trigger, Verdict};
 
 impl<V: View> Batch<'_, V> {
     /// The task that this operation is about to delete, so that the replay of a backup can export it.
@@ -49,8 +49,8 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Extracts the fields of an encoded task definition that the task's state keeps a copy of, such as its labels.
-    fn fields_to_cache_in_state(&mut self, encoded_task: &[u8]) -> Result<Extract, V::Error> {
-        Ok(extract_as(encoded_task, self.follows(ApplyRule::TrackRuns)?))
+    fn fields_to_cache_in_state(&mut self, encoded_task: &[u8]) -> Result<DefinitionSummary, V::Error> {
+        Ok(definition_summary_as(encoded_task, self.follows(ApplyRule::TrackRuns)?))
     }
 
     /// Adds outcomes to a task that was just undeleted, for the runs that the delete interrupted or that came due while
@@ -66,8 +66,8 @@ impl<V: View> Batch<'_, V> {
         // The leader has worked out these outcomes, as part of its plan for how the task continues.
         let all_failures = record_outcomes(state, &op.continuation.outcomes, metrics);
 
-        // xcron adds the label `WITH_PERIOD` to every task with `period`. `extract` has a copy of the task's labels.
-        let has_period = state.extract.labels.contains(&WITH_PERIOD);
+        // xcron adds the label `WITH_PERIOD` to every task with `period`. `definition_summary` has a copy of the task's labels.
+        let has_period = state.definition_summary.labels.contains(&WITH_PERIOD);
         if has_period {
             // The task's ledger of periods may still have work. `Batch::apply` reads `ledger_to_update` after this
             // operation, and adapts the ledger to the restored definition.
@@ -84,7 +84,7 @@ impl<V: View> Batch<'_, V> {
 
 /// Gives a deleted task its definition back, and makes it pending with the progress that the leader has planned.
 /// `cached_fields` are the fields of the definition that the state keeps a copy of.
-fn restore_task(loaded: &mut LoadedTask, op: &Undelete<'_>, cached_fields: Extract) {
+fn restore_task(loaded: &mut LoadedTask, op: &Undelete<'_>, cached_fields: DefinitionSummary) {
     loaded.definition = TaskChange::Put(op.task.to_vec());
 
     // If the record of the deleted task has expired, the task starts from an empty state.
@@ -95,7 +95,7 @@ fn restore_task(loaded: &mut LoadedTask, op: &Undelete<'_>, cached_fields: Extra
     let deleted_revision = op.checked.revision;
     reopen(state, deleted_revision);
 
-    state.extract = cached_fields;
+    state.definition_summary = cached_fields;
     state.target = op.target;
     state.delay_ms = op.delay_ms;
 

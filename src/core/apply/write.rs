@@ -7,14 +7,14 @@ use crate::history::ApplyRule;
 use crate::op::{Create, Delete, ExpectedState, Passed, Pause, Replace, Reply, Resume, Run, Stamp, Touch};
 use crate::reason::Reason;
 use crate::secondary_index::WITH_PERIOD;
-use crate::stored::extract_as;
+use crate::stored::definition_summary_as;
 use crate::task::run_body::RunBody;
-use crate::task::{Answered, FireKey, Life, LiveFire, PauseState as Paused, Phase, TaskState, Trigger};
-use xcron_types::limits::{ANSWERED_KEPT, LEDGER_KEPT_MS, LIVE_FIRES_MAX, REPLAYS_MAX};
+use crate::task::{FireKey, IdempotencyRecord, Life, LiveFire, PauseState as Paused, Phase, TaskState, Trigger};
+use xcron_types::limits::{IDEMPOTENCY_RECORDS_KEPT, LEDGER_KEPT_MS, LIVE_FIRES_MAX, REPLAYS_MAX};
 
 impl<V: View> Batch<'_, V> {
     pub(crate) fn create(&mut self, create: &Create<'_>, delay_ms: u64) -> Result<Reply, V::Error> {
-        let extract = extract_as(&create.task, self.follows(ApplyRule::TrackRuns)?);
+        let summary = definition_summary_as(&create.task, self.follows(ApplyRule::TrackRuns)?);
         let (loaded, tally) = self.load_task(create.key)?;
         if loaded.state.is_some() {
             return Ok(Reply::Changed);
@@ -24,8 +24,8 @@ impl<V: View> Batch<'_, V> {
         if let Some(stamp) = create.stamp {
             remember_request(&mut state, stamp);
         }
-        let has_period = extract.labels.contains(&WITH_PERIOD);
-        state.extract = extract;
+        let has_period = summary.labels.contains(&WITH_PERIOD);
+        state.definition_summary = summary;
         loaded.state = Some(state);
         loaded.definition = TaskChange::Put(create.task.to_vec());
         tally.created += 1;
@@ -35,12 +35,12 @@ impl<V: View> Batch<'_, V> {
 
     /// Starts a new revision. If the schedule stays, the fires of the old one go on with the new content; else they end.
     pub(crate) fn replace(&mut self, replace: &Replace<'_>, delay_ms: u64) -> Result<Reply, V::Error> {
-        let extract = extract_as(&replace.task, self.follows(ApplyRule::TrackRuns)?);
+        let summary = definition_summary_as(&replace.task, self.follows(ApplyRule::TrackRuns)?);
         let (loaded, tally) = self.load_task(replace.key)?;
         let Some(state) = loaded.state_at_revision(replace.revision.saturating_sub(1)) else {
             return Ok(Reply::Changed);
         };
-        let has_period = state.ledger.is_some() || extract.labels.contains(&WITH_PERIOD);
+        let has_period = state.ledger.is_some() || summary.labels.contains(&WITH_PERIOD);
         let stays = replace.seen.is_some();
         let next_ms = replace.passed.map_or(state.next_due_ms, |passed| passed.next_due_ms);
         let is_other = stays && next_ms.is_some_and(|next_ms| next_ms != replace.due_ms);
@@ -56,7 +56,7 @@ impl<V: View> Batch<'_, V> {
         }
 
         if stays {
-            if extract.on_result.is_none() {
+            if summary.on_result.is_none() {
                 cancel_results(state, replace.stamp.at_ms, Reason::Updated, tally);
             }
             state.carried = state.carried.saturating_add(1);
@@ -71,7 +71,7 @@ impl<V: View> Batch<'_, V> {
         }
         state.revision = replace.revision;
         state.target = replace.target;
-        state.extract = extract;
+        state.definition_summary = summary;
         state.life = Life::Pending;
         // It may have come already, and its fire goes on.
         let has_come = state
@@ -184,7 +184,7 @@ impl<V: View> Batch<'_, V> {
                 tracked.manual_runs.push((run.stamp.request, fire.number));
                 tracked
                     .manual_runs
-                    .drain(..tracked.manual_runs.len().saturating_sub(ANSWERED_KEPT));
+                    .drain(..tracked.manual_runs.len().saturating_sub(IDEMPOTENCY_RECORDS_KEPT));
             });
         }
         remember_request(state, run.stamp);
@@ -275,12 +275,12 @@ pub(crate) fn remember_request(state: &mut TaskState, stamp: Stamp) {
     if stamp.request == 0 {
         return;
     }
-    state.answered.push(Answered {
+    state.idempotency_records.push(IdempotencyRecord {
         request: stamp.request,
         at_ms: stamp.at_ms,
         revision: state.revision,
     });
-    if state.answered.len() > ANSWERED_KEPT {
-        state.answered.remove(0);
+    if state.idempotency_records.len() > IDEMPOTENCY_RECORDS_KEPT {
+        state.idempotency_records.remove(0);
     }
 }

@@ -1,26 +1,13 @@
 //! Remembers recently revoked tokens, so that a program that still uses one can be told apart from a stranger.
 
-use serde::{Deserialize, Serialize};
-
-use crate::access::{Token, TokenDigest};
-use crate::directory::marks::REVOKED_TOKENS;
+use crate::access::Token;
+use crate::directory::marks::{REVOKED_TOKENS, RevokedToken};
 use crate::directory::{Directory, Edit};
 use xcron_types::id::DEFAULT;
 
 const REMEMBERED_MAX: usize = 128;
 /// Whoever holds a leaked token can raise a finding for no longer than this.
 const REMEMBERED_MS: u64 = 30 * 86_400_000;
-
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct RevokedToken {
-    pub name: String,
-    pub digest: TokenDigest,
-    /// The token's namespace, or `default` if it was valid for all.
-    pub namespace: String,
-    /// When the token becomes like any unknown one, in milliseconds since the Unix epoch.
-    pub forget_ms: u64,
-}
 
 impl Directory {
     /// The remembered revoked tokens, oldest first.
@@ -54,7 +41,7 @@ impl Directory {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::access::Scope;
+    use crate::access::{Scope, TokenDigest};
 
     #[test]
     fn a_team_that_revokes_many_tokens_displaces_only_its_own() {

@@ -255,7 +255,7 @@ fn a_due_beside_an_earlier_fire_follows_the_policy() {
     };
     let with = |overlap| {
         let mut state = state.clone();
-        state.extract.is_queued = overlap == Overlap::QueueOne;
+        state.definition_summary.is_queued = overlap == Overlap::QueueOne;
         due_attempts(&state, &Rules { overlap, ..cron() }, 0, 10 * MINUTE)
     };
     assert_eq!(with(Overlap::Allow).attempts[0].skip, None);

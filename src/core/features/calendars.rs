@@ -26,7 +26,7 @@ use crate::apply::View;
 use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
 use crate::directory::Directory;
 use crate::op::calendar::Move;
-use crate::secondary_index::{Facet, label};
+use crate::secondary_index::{IndexTerm, label};
 use crate::spent::skip_spent_due_times;
 use crate::stored::{RecordError, Sections};
 use crate::task::{Bounds, Life, Outcome, Task, TaskState};
@@ -51,14 +51,14 @@ impl CalendarId {
     }
 
     /// The secondary index entry whose count is the number of pending tasks that use this calendar.
-    pub fn users(self) -> Facet {
-        Facet::Calendar(u64::from_be_bytes(self.0))
+    pub fn users(self) -> IndexTerm {
+        IndexTerm::Calendar(u64::from_be_bytes(self.0))
     }
 
     /// The secondary index entry that counts this calendar's pending tasks whose [`TaskState::calendar_ms`] equals
     /// `calendar_ms`.
-    pub fn users_as_of(self, calendar_ms: u64) -> Facet {
-        Facet::Calendar(xxh3_64([self.0, calendar_ms.to_be_bytes()].as_flattened()))
+    pub fn users_as_of(self, calendar_ms: u64) -> IndexTerm {
+        IndexTerm::Calendar(xxh3_64([self.0, calendar_ms.to_be_bytes()].as_flattened()))
     }
 }
 
@@ -268,7 +268,7 @@ fn can_affect_next_run(state: &TaskState, change_ms: u64) -> bool {
     match state.next_due_ms {
         Some(due_ms) => due_ms > change_ms,
         // A task that has run out of due times may get one from the new calendar.
-        None => state.extract.stays_pending,
+        None => state.definition_summary.stays_pending,
     }
 }
 

@@ -42,7 +42,7 @@ impl Schedule {
 impl TaskState {
     /// Whether the task's schedule is a fixed delay.
     pub fn has_fixed_delay(&self) -> bool {
-        self.extract.labels.contains(&WITH_FIXED_DELAY)
+        self.definition_summary.labels.contains(&WITH_FIXED_DELAY)
     }
 
     /// Whether the next due time is only a placeholder, which the end of the open run will replace.
@@ -135,7 +135,7 @@ fn end_of_delay_ms(ended_run: &Outcome, delay_ms: u64) -> u64 {
 /// Whether `ended_run` has succeeded with the same request that the task's earlier runs sent.
 fn makes_up_for_earlier_failures(state: &TaskState, ended_run: &Outcome) -> bool {
     // Placeholders in the callback make each run send a different request.
-    let has_placeholders = state.extract.is_template;
+    let has_placeholders = state.definition_summary.is_template;
     ended_run.verdict == Verdict::Delivered && !has_placeholders
 }
 

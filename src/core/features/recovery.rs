@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::auxiliary::{AuxKey, AuxKind, AuxRow};
-use crate::op::{AttemptResult, Settle};
+use crate::op::{AttemptResult, RecordAttempt};
 use crate::retry::{RetryDecision, RetryPlan};
 use crate::secondary_index;
 use crate::task::parked::{ParkedRun, Route, is_unavailable};
@@ -103,7 +103,7 @@ pub fn route_of(namespace: &str, state: &TaskState, trigger: Trigger, url: &str)
 /// `decision` says from when early retries are allowed.
 /// Returns `None` if the run will not be retried, or if an early retry would gain little.
 pub fn park(
-    failed_attempt: &Settle,
+    failed_attempt: &RecordAttempt,
     state: &TaskState,
     plan: &RetryPlan,
     route: Route,
@@ -135,14 +135,14 @@ pub fn park(
 }
 
 /// The earliest time after `failed_attempt` at which its run may be sent as a trial run, to test the endpoint.
-fn earliest_trial_run_ms(failed_attempt: &Settle, plan: &RetryPlan) -> u64 {
+fn earliest_trial_run_ms(failed_attempt: &RecordAttempt, plan: &RetryPlan) -> u64 {
     // A run that may be retried for very long needs wider gaps, to stay within its limit of trial runs.
     let gap_ms = TRIAL_RUN_GAP_MS_MIN.max(plan.age_max_ms() / TRIALS_PER_RUN_MAX);
     failed_attempt.at_ms + gap_ms
 }
 
 /// Whether the retry at `retry_ms` follows `failed_attempt` so soon that parking is not worth its cost.
-fn is_backoff_short(failed_attempt: &Settle, retry_ms: u64) -> bool {
+fn is_backoff_short(failed_attempt: &RecordAttempt, retry_ms: u64) -> bool {
     retry_ms <= failed_attempt.at_ms + UNPARKED_DELAY_MS_MAX
 }
 

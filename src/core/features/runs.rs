@@ -62,7 +62,7 @@ pub struct RunSummary {
     pub target: Target,
     /// Scheme, host and port of the callback. `None` if the task is deleted.
     pub origin: Option<String>,
-    /// The hashes by which list filters find the task, copied from [`crate::task::Extract::labels`].
+    /// The hashes by which list filters find the task, copied from [`crate::task::DefinitionSummary::labels`].
     pub labels: Vec<u64>,
     /// The beginning of the last attempt's job report, response or error, as given by [`AttemptDetail::summary`].
     pub excerpt: String,
@@ -75,11 +75,11 @@ impl RunSummary {
     /// `None` if the state has no id.
     pub fn new(state: &TaskState, fire: FireKey, task: Option<&Task>, excerpt: &str) -> Option<Self> {
         Some(Self {
-            task: state.extract.id.clone()?,
+            task: state.definition_summary.id.clone()?,
             started_ms: first_attempt_start_ms(state, fire),
             target: state.target,
             origin: task.and_then(|task| origin_text(&task.definition.callback.url)),
-            labels: state.extract.labels.clone(),
+            labels: state.definition_summary.labels.clone(),
             excerpt: excerpt[..excerpt.floor_char_boundary(RUN_EXCERPT_BYTES_MAX)].to_owned(),
         })
     }

@@ -136,7 +136,7 @@ fn is_worth_restoring(definition: &Definition, tombstone: &TaskState, cleared: &
     // Child tasks may depend even on a finished task with `period`. Such a task must have been deleted by a request,
     // because expiry can leave a tombstone too.
     let has_periods = definition.period.is_some() && tombstone.lifecycle.was_deleted(tombstone.revision);
-    let may_get_runs_later = tombstone.extract.stays_pending;
+    let may_get_runs_later = tombstone.definition_summary.stays_pending;
     let has_failures = !cleared.failed.is_empty() || !tombstone.failures.ranges().is_empty();
 
     !cleared.runs.is_empty() || has_failures || may_get_runs_later || has_periods

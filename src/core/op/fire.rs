@@ -52,7 +52,7 @@ pub struct Claim {
 
 /// The result of one attempt of a fire, with the leader's decision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Settle {
+pub struct RecordAttempt {
     pub of: FireRef,
     /// Number of the attempt, from 1.
     pub attempt: u16,

@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::op::{Settle, Skipped, Stamp};
+use crate::op::{RecordAttempt, Skipped, Stamp};
 use crate::reason::Reason;
 use crate::task::{AttemptKey, Captured, FireKey, JobTerms, RunRef, StoredReport};
 use crate::widened;
@@ -15,7 +15,7 @@ use xcron_types::id::{FireId, TaskKey};
 pub enum JobOp {
     /// Records an attempt that got a 202 response, and marks its job as running.
     Accept {
-        settle: Settle,
+        settle: RecordAttempt,
         captured: Option<Box<Captured>>,
         terms: JobTerms,
     },

@@ -339,7 +339,7 @@ impl RetryPlan {
         };
 
         // In an outage, giving up would only leave a failure behind. But a 502 may be caused by this run's own request.
-        let may_next_fare_better = state.extract.is_template && ended.is_sent && !keeps_each;
+        let may_next_fare_better = state.definition_summary.is_template && ended.is_sent && !keeps_each;
         if kind == FailureClass::Unhandled && !may_next_fare_better {
             return None;
         }

@@ -13,7 +13,7 @@ use crate::target::Target;
 use crate::task::lifecycle::Lifecycle;
 use crate::task::tracking::StoredTracking;
 use crate::task::{
-    AttemptRecord, Counts, Extract, FailureStore, HistoryLimit, HistoryPage, HistoryPages, Life, LiveFire, Outcome,
+    AttemptRecord, Counts, DefinitionSummary, FailureStore, HistoryPage, HistoryPages, Life, LiveFire, Outcome,
     TaskState,
 };
 
@@ -29,7 +29,7 @@ sections! {
     MANUAL_FIRES = 2,
     TOUCHED = 3,
     PAUSE = 4,
-    ANSWERED = 5,
+    IDEMPOTENCY_RECORDS = 5,
     PAGES = 6,
     BEGUN = 7,
     LABELS = 8,
@@ -87,33 +87,26 @@ struct StateV1<'a> {
 }
 
 pub fn encode_state(state: &TaskState) -> Vec<u8> {
-    let extract = &state.extract;
+    let summary = &state.definition_summary;
     let upgraded = state.ledger.as_deref().filter(|ledger| ledger.is_upgraded());
     let mut sections = Sections::default();
     sections.put(REPEATED, (state.repeated != 0).then_some(&state.repeated));
     sections.put(MANUAL_FIRES, (state.manual_fires != 0).then_some(&state.manual_fires));
     sections.put(TOUCHED, state.is_touched.then_some(&()));
     sections.put(PAUSE, state.pause.as_ref());
-    sections.put(ANSWERED, (!state.answered.is_empty()).then_some(&state.answered));
+    sections.put(IDEMPOTENCY_RECORDS, unless_default(&state.idempotency_records));
     sections.put(PAGES, (state.pages != HistoryPages::default()).then_some(&state.pages));
     sections.put(BEGUN, (state.begun != 0).then_some(&state.begun));
-    sections.put(LABELS, (!extract.labels.is_empty()).then_some(&extract.labels));
-    // The other failures of a task with an upgraded ledger are derived from that.
-    let failed: Cow<'_, [Outcome]> = match upgraded {
-        Some(_) => state.failures.recent_with_own_body().collect(),
-        None => Cow::Borrowed(state.failures.recent()),
-    };
+    sections.put(LABELS, (!summary.labels.is_empty()).then_some(&summary.labels));
+    let failed = recent_failures_to_store(state);
     sections.put(FAILED, (!failed.is_empty()).then_some(&failed));
     sections.put(DELAY, (state.delay_ms != 0).then_some(&state.delay_ms));
-    sections.put(FLOW, extract.flow);
-    sections.put(
-        HISTORY,
-        (extract.history != HistoryLimit::default()).then_some(extract.history),
-    );
-    sections.put(ON_RESULT, extract.on_result);
+    sections.put(FLOW, summary.flow);
+    sections.put(HISTORY, unless_default(&summary.history));
+    sections.put(ON_RESULT, summary.on_result);
     sections.put(RESULTS, (!state.results.is_empty()).then_some(&state.results));
-    sections.put(QUEUED, extract.is_queued.then_some(()));
-    sections.put(ID, extract.id.as_ref());
+    sections.put(QUEUED, summary.is_queued.then_some(()));
+    sections.put(ID, summary.id.as_ref());
     sections.put(CARRIED, (state.carried != 0).then_some(state.carried));
     sections.put(MOVED_FROM, (state.moved_from_ms != 0).then_some(state.moved_from_ms));
     sections.put(LOG_INDEXES, AttemptRecord::log_indexes(&state.attempts));
@@ -123,10 +116,10 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(LIFECYCLE, unless_default(&state.lifecycle));
     sections.put(ALERTED, unless_default(&state.alerted));
     sections.put(RETRY_INDEXED, state.is_retry_indexed.then_some(()));
-    sections.put(EXCLUSIVE_JOBS, extract.has_exclusive_jobs.then_some(()));
-    sections.put(CALENDAR, extract.calendar.map(|id| (id, state.calendar_ms)));
-    sections.put(STAYS_PENDING, extract.stays_pending.then_some(()));
-    sections.put(TEMPLATE, extract.is_template.then_some(()));
+    sections.put(EXCLUSIVE_JOBS, summary.has_exclusive_jobs.then_some(()));
+    sections.put(CALENDAR, summary.calendar.map(|id| (id, state.calendar_ms)));
+    sections.put(STAYS_PENDING, summary.stays_pending.then_some(()));
+    sections.put(TEMPLATE, summary.is_template.then_some(()));
     sections.put(TEMPLATED, unless_default(&state.templated));
     let tracking = StoredTracking::of(&state.tracking, state.failures.retried());
     sections.put(TRACKING, (!tracking.is_empty()).then_some(&tracking));
@@ -157,6 +150,14 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
         sections,
     };
     versioned(STATE_V1, &record)
+}
+
+/// Leaves out the recent failures that are derived from an upgraded ledger.
+fn recent_failures_to_store(state: &TaskState) -> Cow<'_, [Outcome]> {
+    match &state.ledger {
+        Some(ledger) if ledger.is_upgraded() => state.failures.recent_with_own_body().collect(),
+        _ => Cow::Borrowed(state.failures.recent()),
+    }
 }
 
 fn unless_default<T: Default + PartialEq>(value: &T) -> Option<&T> {
@@ -195,14 +196,14 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
         moved_from_ms: sections.get(WHAT, MOVED_FROM)?.unwrap_or(0),
         carried: sections.get(WHAT, CARRIED)?.unwrap_or(0),
         pause: sections.get(WHAT, PAUSE)?,
-        answered: sections.get(WHAT, ANSWERED)?.unwrap_or_default(),
+        idempotency_records: sections.get(WHAT, IDEMPOTENCY_RECORDS)?.unwrap_or_default(),
         target: record.target,
         revision: record.revision,
         life: record.life,
         next_due_ms: record.next_due_ms,
         dues_past: record.dues_past,
         counts: record.counts,
-        extract: Extract {
+        definition_summary: DefinitionSummary {
             id: sections.get(WHAT, ID)?,
             labels: sections.get(WHAT, LABELS)?.unwrap_or_default(),
             flow: sections.get(WHAT, FLOW)?,
@@ -305,7 +306,7 @@ mod tests {
         assert_eq!(is_state_recurring(&encode_state(&state)), Ok(false));
 
         state.next_due_ms = Some(1);
-        state.extract.labels = vec![7, label];
+        state.definition_summary.labels = vec![7, label];
         assert_eq!(is_state_recurring(&encode_state(&state)), Ok(true));
     }
 }

@@ -13,8 +13,8 @@ use crate::stored::sections::{Sections, sections};
 use crate::stored::{RecordError, decode, raw_bytes, versioned};
 use crate::target::{flow_of, target_in};
 use crate::task::{
-    Api, BodyForm, Bounds, CalendarUse, Callback, Definition, Delivery, Dialect, Extract, HistoryLimit, Method,
-    Misfire, MisfirePolicy, OnResult, Overlap, RareCallbackOptions, ResultCall, Success, Task, Verdicts,
+    Api, BodyForm, Bounds, CalendarUse, Callback, Definition, DefinitionSummary, Delivery, Dialect, HistoryLimit,
+    Method, Misfire, MisfirePolicy, OnResult, Overlap, RareCallbackOptions, ResultCall, Success, Task, Verdicts,
 };
 use xcron_schedule::DayChoice;
 use xcron_types::id::TaskId;
@@ -465,14 +465,14 @@ pub fn decode_task(bytes: &[u8]) -> Result<Task, RecordError> {
 }
 
 /// What the state repeats of an encoded task. Reads nothing else of it, because every create needs this.
-pub fn extract_of(bytes: &[u8]) -> Extract {
-    extract_as(bytes, true)
+pub fn definition_summary_of(bytes: &[u8]) -> DefinitionSummary {
+    definition_summary_as(bytes, true)
 }
 
 /// Without `is_tracking`, a list of schedules has the kind of its first entry (`history.rs`).
-pub(crate) fn extract_as(bytes: &[u8], is_tracking: bool) -> Extract {
+pub(crate) fn definition_summary_as(bytes: &[u8], is_tracking: bool) -> DefinitionSummary {
     let Ok(TaskV1 { id, definition, .. }) = decode(WHAT, TASK_V1, bytes) else {
-        return Extract::default();
+        return DefinitionSummary::default();
     };
     let id = id.into_owned();
     let sections = &definition.sections;
@@ -494,7 +494,7 @@ pub(crate) fn extract_as(bytes: &[u8], is_tracking: bool) -> Extract {
             Ok(None | Some((_, None, 0)))
         )
     };
-    Extract {
+    DefinitionSummary {
         is_template: sections.has(TEMPLATE),
         stays_pending: matches!(definition.schedule, ScheduleV1::Manual) || (calendar.is_some() && is_endless()),
         calendar,

@@ -14,9 +14,9 @@ use crate::target::Target;
 use crate::task::run_failures::RunFailures;
 use crate::task::testing::{cron, task};
 use crate::task::{
-    Answered, Api, AttemptRecord, BodyForm, Bounds, Delivery, Exclusion, Extract, FailureStore, FireKey, HistoryLimit,
-    HistoryPage, HistoryPages, LiveFire, Method, Misfire, MisfirePolicy, OnResult, Outcome, Overlap, PauseState, Phase,
-    ResultCall, Schedule, Success, Task, TaskState, Trigger, Verdict, Verdicts,
+    Api, AttemptRecord, BodyForm, Bounds, DefinitionSummary, Delivery, Exclusion, FailureStore, FireKey, HistoryLimit,
+    HistoryPage, HistoryPages, IdempotencyRecord, LiveFire, Method, Misfire, MisfirePolicy, OnResult, Outcome, Overlap,
+    PauseState, Phase, ResultCall, Schedule, Success, Task, TaskState, Trigger, Verdict, Verdicts,
 };
 
 fn plain() -> Task {
@@ -99,15 +99,15 @@ fn state_with_every_field() -> TaskState {
             until_ms: Some(2),
             note: "n".to_owned(),
         }),
-        answered: vec![Answered {
+        idempotency_records: vec![IdempotencyRecord {
             request: 1,
             at_ms: 2,
             revision: 3,
         }],
         expire_ms: Some(4),
-        extract: Extract {
+        definition_summary: DefinitionSummary {
             labels: vec![5],
-            ..Extract::default()
+            ..DefinitionSummary::default()
         },
         failures: FailureStore::of_recent(vec![gone()]),
         ..fresh()
@@ -264,15 +264,15 @@ fn flow_history_and_results_are_frozen() {
     assert_eq!(decode_task(&encode_task(&task)).as_ref(), Ok(&task));
     let mut told = fresh();
     let outcome = state_with_every_field().outcomes[0];
-    told.extract.flow = Some(Target([1; 16]));
-    told.extract.history = HistoryLimit { ms: 5, fires: 6 };
-    told.extract.on_result = Some(ResultCall {
+    told.definition_summary.flow = Some(Target([1; 16]));
+    told.definition_summary.history = HistoryLimit { ms: 5, fires: 6 };
+    told.definition_summary.on_result = Some(ResultCall {
         target: Target([2; 16]),
         when: Verdicts::default(),
     });
     told.results = vec![(7, outcome)];
-    told.extract.is_queued = true;
-    told.extract.id = Some(task.id);
+    told.definition_summary.is_queued = true;
+    told.definition_summary.id = Some(task.id);
     (told.carried, told.moved_from_ms) = (1, 2);
     let text = hex(encode_state(&told));
     let sections = format!("08 0b10{} 0c020506 0d11{}00 0e", "01".repeat(16), "02".repeat(16));

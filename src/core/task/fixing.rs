@@ -76,7 +76,7 @@ impl TaskState {
 
     /// Whether the run sends a callback with placeholders. The notification of a run's result has none.
     fn run_has_placeholders(&self, fire: FireKey) -> bool {
-        let callback_has_placeholders = self.extract.is_template;
+        let callback_has_placeholders = self.definition_summary.is_template;
         callback_has_placeholders && fire.trigger != Trigger::Result
     }
 

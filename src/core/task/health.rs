@@ -57,12 +57,12 @@ impl TaskState {
     }
 
     pub fn is_recurring(&self) -> bool {
-        self.extract.labels.contains(&secondary_index::periodic())
+        self.definition_summary.labels.contains(&secondary_index::periodic())
     }
 
     /// Minimum number of outcomes kept in the task's history, regardless of age.
     pub fn history_min(&self) -> usize {
-        if self.is_recurring() && self.extract.history.ms == HISTORY_MS {
+        if self.is_recurring() && self.definition_summary.history.ms == HISTORY_MS {
             HISTORY_FIRES_MIN
         } else {
             0
@@ -76,7 +76,7 @@ impl TaskState {
         (self.live.iter().filter(is_retrying)).filter(|live| live.fire.trigger != Trigger::Result)
     }
 
-    /// Sets whether the task is indexed under [`secondary_index::Facet::Retrying`]. This needs a stored flag, because
+    /// Sets whether the task is indexed under [`secondary_index::IndexTerm::Retrying`]. This needs a stored flag, because
     /// old data has retrying tasks without that index entry.
     pub(crate) fn index_retries(&mut self) {
         let is_retrying = self.retrying().next().is_some();

@@ -109,7 +109,7 @@ impl ExportedRuns {
             dues_past: state.dues_past,
             begun: state.begun,
             counts: state.counts,
-            has_ended: state.next_due_ms.is_none() && !state.extract.stays_pending,
+            has_ended: state.next_due_ms.is_none() && !state.definition_summary.stays_pending,
             paused_ms: state.pause.as_ref().map(|pause| pause.at_ms),
             spent_due_times,
             due_time_kept_by_edit: state.tracking.due_time_kept_by_edit,

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::task::outcome::Outcome;
 use crate::task::pause::PauseState;
 use crate::task::tracking::StoredTracking;
-use xcron_types::limits::ANSWERED_KEPT;
+use xcron_types::limits::IDEMPOTENCY_RECORDS_KEPT;
 use xcron_types::tasks::Fired;
 
 /// A task's record of its deletes and countdown restarts. Holds `None` if it has had neither.
@@ -14,7 +14,7 @@ pub struct Lifecycle(Option<Box<LifecycleRecord>>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct LifecycleRecord {
-    /// Recent delete requests, oldest first; at most `ANSWERED_KEPT`. Kept apart from the task's other request keys, so
+    /// Recent delete requests, oldest first; at most `IDEMPOTENCY_RECORDS_KEPT`. Kept apart from the task's other request keys, so
     /// that frequent restarts do not evict them.
     deletions: Vec<Deletion>,
     series: Option<Restarts>,
@@ -119,7 +119,7 @@ impl Lifecycle {
 
     pub fn add(&mut self, deletion: Deletion) {
         let deletions = &mut self.0.get_or_insert_default().deletions;
-        if deletions.len() >= ANSWERED_KEPT {
+        if deletions.len() >= IDEMPOTENCY_RECORDS_KEPT {
             // Prefer to evict a request that found the task already deleted, rather than the one that deleted it.
             let mut pairs = deletions.array_windows();
             let repeat = pairs.position(|[first, second]| first.revision == second.revision);

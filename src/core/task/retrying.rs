@@ -10,7 +10,7 @@ use xcron_types::limits::TOUCH_BEFORE_MS;
 impl TaskState {
     /// When a client last changed the task or started one of its runs.
     pub(crate) fn last_write_ms(&self) -> Option<u64> {
-        self.answered.last().map(|write| write.at_ms)
+        self.idempotency_records.last().map(|write| write.at_ms)
     }
 
     /// The time from which a run's age counts towards `max_age`. The due time of a redrive or a backfill is old on

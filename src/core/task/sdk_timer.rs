@@ -8,7 +8,9 @@ impl TaskState {
     /// Whether this is a one-shot task with an id of the form `timer-TOKEN-COUNT`. Replicas use the result when raising
     /// alerts, so the form must never change.
     fn is_sdk_timer(&self) -> bool {
-        let Some(id) = &self.extract.id else { return false };
+        let Some(id) = &self.definition_summary.id else {
+            return false;
+        };
         let Some((token, count)) = id.id().strip_prefix("timer-").and_then(|rest| rest.split_once('-')) else {
             return false;
         };

@@ -125,7 +125,7 @@ impl TaskState {
 
     /// With `overlap: queue_one`, the unfinished scheduled run that all later ones wait for. Otherwise `None`.
     pub fn first_in_line(&self) -> Option<FireKey> {
-        if self.extract.is_queued {
+        if self.definition_summary.is_queued {
             self.scheduled().next()
         } else {
             None
@@ -135,9 +135,9 @@ impl TaskState {
     /// Whether the schedule's next due time must wait for a job. Even with `overlap: skip`, a due time waits for the
     /// job of a backfill or redrive instead of being skipped.
     pub fn waits_for_job(&self) -> bool {
-        let is_exclusive = self.extract.has_exclusive_jobs && self.tracking.blocks_queued_runs;
+        let is_exclusive = self.definition_summary.has_exclusive_jobs && self.tracking.blocks_queued_runs;
         self.active_jobs()
-            .any(|fire| self.extract.is_queued || (is_exclusive && fire.trigger.is_replay()))
+            .any(|fire| self.definition_summary.is_queued || (is_exclusive && fire.trigger.is_replay()))
     }
 
     /// Whether this run must wait for a job: for any job if `overlap` allows only one at a time, and always for an
@@ -146,8 +146,10 @@ impl TaskState {
         if live.is_running() || live.is_claimed() || live.fire.trigger == Trigger::Result {
             return false;
         }
-        let is_exclusive = self.extract.has_exclusive_jobs
-            && (self.tracking.blocks_queued_runs || self.extract.is_queued || live.fire.trigger != Trigger::Schedule);
+        let is_exclusive = self.definition_summary.has_exclusive_jobs
+            && (self.tracking.blocks_queued_runs
+                || self.definition_summary.is_queued
+                || live.fire.trigger != Trigger::Schedule);
         (is_exclusive && self.active_jobs().next().is_some())
             || self.tracking.holders().any(|holder| holder.run == self.run(live.fire))
     }
@@ -212,8 +214,10 @@ mod tests {
 
     fn state(overlap: Overlap, is_paused: bool, earlier: Option<(Trigger, Phase)>) -> TaskState {
         let mut state = TaskState::new(3, Target::default());
-        (state.extract.is_queued, state.extract.has_exclusive_jobs) =
-            (overlap == Overlap::QueueOne, overlap != Overlap::Allow);
+        (
+            state.definition_summary.is_queued,
+            state.definition_summary.has_exclusive_jobs,
+        ) = (overlap == Overlap::QueueOne, overlap != Overlap::Allow);
         state.pause = is_paused.then(|| PauseState {
             at_ms: 0,
             until_ms: None,

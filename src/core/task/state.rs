@@ -6,8 +6,8 @@ use crate::features::periods::ledger::PeriodLedger;
 use crate::reason::Reason;
 use crate::target::Target;
 use crate::task::alerted::Alerted;
+use crate::task::definition_summary::DefinitionSummary;
 use crate::task::detail::AttemptKey;
-use crate::task::extract::Extract;
 use crate::task::failures::FailureStore;
 use crate::task::fire::{FireKey, LiveFire, RunRef, Trigger};
 use crate::task::history::{AttemptRecord, HistoryPages};
@@ -69,7 +69,7 @@ impl Counts {
 
 /// A write that was done. A repetition of it gets the same answer and is not done again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Answered {
+pub struct IdempotencyRecord {
     /// The request's key.
     pub request: u128,
     /// When it was done, in milliseconds since the Unix epoch.
@@ -100,7 +100,7 @@ pub struct TaskState {
     pub begun: u64,
     /// The outcomes of the schedule's due times.
     pub counts: Counts,
-    pub extract: Extract,
+    pub definition_summary: DefinitionSummary,
     /// Read it through [`Self::open_failures`].
     pub failures: FailureStore,
     /// Number of fires that the schedule has not started.
@@ -121,8 +121,8 @@ pub struct TaskState {
     /// The stored pages of the history.
     pub pages: HistoryPages,
     pub pause: Option<PauseState>,
-    /// The newest writes, oldest first; at most `ANSWERED_KEPT`.
-    pub answered: Vec<Answered>,
+    /// The newest writes, oldest first; at most `IDEMPOTENCY_RECORDS_KEPT`.
+    pub idempotency_records: Vec<IdempotencyRecord>,
     /// When the record is removed, in milliseconds since the Unix epoch. Set when the task is finished or deleted,
     /// unless it is kept for its open failures.
     pub expire_ms: Option<u64>,
@@ -170,7 +170,7 @@ impl TaskState {
             dues_past: 0,
             begun: 0,
             counts: Counts::default(),
-            extract: Extract::default(),
+            definition_summary: DefinitionSummary::default(),
             failures: FailureStore::default(),
             manual_fires: 0,
             repeated: 0,
@@ -181,7 +181,7 @@ impl TaskState {
             results: Vec::new(),
             pages: HistoryPages::default(),
             pause: None,
-            answered: Vec::new(),
+            idempotency_records: Vec::new(),
             expire_ms: None,
             details: Vec::new(),
             failure_streak: 0,
@@ -227,7 +227,7 @@ impl TaskState {
     /// Whether no due time is left that could open a period.
     pub(crate) fn is_schedule_over(&self) -> bool {
         self.next_due_ms.is_none()
-            && !self.extract.stays_pending
+            && !self.definition_summary.stays_pending
             && self.live.iter().all(|live| live.fire.trigger != Trigger::Schedule)
     }
 
@@ -283,9 +283,9 @@ impl TaskState {
 
     /// Whose limits the callback of a fire with this trigger shares.
     pub fn lane(&self, trigger: Trigger) -> Target {
-        match self.extract.on_result {
+        match self.definition_summary.on_result {
             Some(call) if trigger == Trigger::Result => call.target,
-            _ => self.extract.flow.unwrap_or(self.target),
+            _ => self.definition_summary.flow.unwrap_or(self.target),
         }
     }
 
@@ -320,7 +320,10 @@ impl TaskState {
     }
 
     /// The answer to the write with this key, if the write was done.
-    pub fn answer_to(&self, request: u128) -> Option<Answered> {
-        self.answered.iter().copied().find(|done| done.request == request)
+    pub fn answer_to(&self, request: u128) -> Option<IdempotencyRecord> {
+        self.idempotency_records
+            .iter()
+            .copied()
+            .find(|done| done.request == request)
     }
 }

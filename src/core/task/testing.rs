@@ -4,7 +4,7 @@ use super::{
     Bounds, Callback, Definition, Delivery, HistoryLimit, Misfire, Overlap, Schedule, Task, TaskState, TaskView,
 };
 use crate::features::periods::ledger::{LedgerMetadata, PeriodLedger};
-use crate::stored::{encode_task, extract_of};
+use crate::stored::{definition_summary_of, encode_task};
 use crate::target::target_in;
 use xcron_schedule::period::Unit;
 use xcron_types::id::TaskId;
@@ -62,7 +62,7 @@ pub fn task(id: &str, definition: Definition) -> Task {
 pub fn view(task: Task, due_ms: u64) -> TaskView {
     let state = TaskState {
         revision: task.revision,
-        extract: extract_of(&encode_task(&task)),
+        definition_summary: definition_summary_of(&encode_task(&task)),
         ..TaskState::new(
             due_ms,
             target_in(task.id.other_namespace(), &task.definition.callback.url),

@@ -103,7 +103,7 @@ pub struct Tracked {
     /// This is a stored flag, because timer indexes from before run tracking still list those runs as due.
     pub(crate) blocks_queued_runs: bool,
     /// The keys of the latest requests for a manual run, each with the number of the run that it started, or the period
-    /// index for a task with `period`; at most `ANSWERED_KEPT`.
+    /// index for a task with `period`; at most `IDEMPOTENCY_RECORDS_KEPT`.
     pub manual_runs: Vec<(u128, u32)>,
     /// The current and recent executions of the task's long jobs, oldest first.
     pub executions: Vec<Execution>,

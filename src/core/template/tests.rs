@@ -117,7 +117,7 @@ fn a_run_keeps_the_values_of_its_first_attempt() {
         read(json!({"body_text": "{{last_success:%s}}"}), &json!({})).expect("valid"),
     );
     let (mut state, fire) = (view(task.clone(), 9_000).state, FireKey::scheduled(9_000));
-    state.extract.is_template = true;
+    state.definition_summary.is_template = true;
     state.templated.note_success(Some(3_000));
     state.pin_template_inputs(fire, 1);
     state.templated.note_success(Some(5_000));

@@ -54,7 +54,7 @@ fn freshness_of(loaded: SeenCalendar, group: &Group, generation: u64, now_ms: u6
 impl LoadedTask {
     /// Returns the calendar version in effect when the task was read, or `None` if the task has no calendar.
     pub(super) fn calendar(&self) -> Option<SeenCalendar> {
-        let id = self.state.extract.calendar?;
+        let id = self.state.definition_summary.calendar?;
         let since_ms = self.rules.timetable.as_ref()?.business()?.calendar.since_ms;
         Some(SeenCalendar { id, since_ms })
     }

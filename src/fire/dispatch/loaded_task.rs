@@ -9,7 +9,7 @@ use crate::dispatch::timed_pauses::AfterPause;
 use xcron_core::due::{DueAttempt, Rules};
 use xcron_core::flow::flow_key_of;
 use xcron_core::form::result_body;
-use xcron_core::op::{AttemptResult, Settle};
+use xcron_core::op::{AttemptResult, RecordAttempt};
 use xcron_core::retry::{RetryPlan, TargetAnswer};
 use xcron_core::signing::Signer;
 use xcron_core::task::parked::ParkedRun;
@@ -62,7 +62,11 @@ impl LoadedTask {
     /// The task with the request of this fire: that of its callback, or that which tells `on_result` of an outcome.
     pub(super) async fn requesting(mut self: Box<Self>, fire: FireKey, searches: &Searches) -> Box<Self> {
         if fire.trigger != Trigger::Result {
-            if let Some(task) = self.stored_task.as_ref().filter(|_| self.state.extract.is_template) {
+            if let Some(task) = self
+                .stored_task
+                .as_ref()
+                .filter(|_| self.state.definition_summary.is_template)
+            {
                 let render = move |task: &Task, state: &TaskState| template::render(task, state, fire);
                 let callback = searches
                     .patiently(self.id.namespace(), (&**task, &self.state), render)
@@ -161,7 +165,7 @@ pub(super) struct EndedAttempt {
 /// The outcome of an attempt, to be written to the Raft log.
 pub(super) struct AttemptOutcome {
     /// The attempt's number, result and times, in the log's format.
-    pub(super) settle: Settle,
+    pub(super) settle: RecordAttempt,
     pub(super) captured: Option<Box<Captured>>,
     /// Set if the receiver has accepted a long job.
     pub(super) job: Option<JobTerms>,
@@ -169,8 +173,8 @@ pub(super) struct AttemptOutcome {
     pub(super) parked: Option<Box<ParkedRun>>,
 }
 
-impl From<Settle> for AttemptOutcome {
-    fn from(settle: Settle) -> Self {
+impl From<RecordAttempt> for AttemptOutcome {
+    fn from(settle: RecordAttempt) -> Self {
         Self {
             settle,
             captured: None,

@@ -8,7 +8,7 @@ use crate::dispatch::{Dispatcher, Queued};
 use crate::recovery::{ROUND_INTERVAL_MS, ResponseKind};
 use xcron_core::due::DueAttempt;
 use xcron_core::features::recovery::{park, route_of};
-use xcron_core::op::{AttemptResult, Settle};
+use xcron_core::op::{AttemptResult, RecordAttempt};
 use xcron_core::retry::RetryDecision;
 use xcron_core::task::parked::{ParkedRun, Route, is_unavailable, position_of};
 use xcron_storage::store::StoreError;
@@ -41,7 +41,7 @@ impl Dispatcher {
         task: &LoadedTask,
         attempt: EndedAttempt,
         decision: &RetryDecision,
-        log_record: &mut Settle,
+        log_record: &mut RecordAttempt,
     ) -> Option<Box<ParkedRun>> {
         if !task.retry.is_persistent() {
             return None;
@@ -61,7 +61,13 @@ impl Dispatcher {
 
     /// Passes the attempt in `log_record` to the recovery logic, as evidence of whether the endpoint `route` works.
     /// Returns `true` if the attempt has failed and should be retried soon, regardless of its backoff.
-    fn report_to_recovery(&self, route: Route, task: &LoadedTask, response: ResponseKind, log_record: &Settle) -> bool {
+    fn report_to_recovery(
+        &self,
+        route: Route,
+        task: &LoadedTask,
+        response: ResponseKind,
+        log_record: &RecordAttempt,
+    ) -> bool {
         let task_key = log_record.of.key;
         let run_key = log_record.of.fire;
 
@@ -169,7 +175,7 @@ impl Dispatcher {
 
 /// Moves the retry in `log_record`, if there is one, to [`EARLY_RETRY_MS`] after the failure, but not before
 /// `not_before_ms`. A retry that is planned for an earlier time stays as it is.
-fn bring_retry_forward(log_record: &mut Settle, failed_at_ms: u64, not_before_ms: u64) {
+fn bring_retry_forward(log_record: &mut RecordAttempt, failed_at_ms: u64, not_before_ms: u64) {
     if let AttemptResult::Retry { at_ms: planned_ms } = &mut log_record.result {
         let early_ms = not_before_ms.max(failed_at_ms + EARLY_RETRY_MS);
         if early_ms < *planned_ms {
@@ -189,7 +195,7 @@ fn test_clock_trial_run_interval_ms(last_trial_run_ms: u64, advance_began_ms: u6
 }
 
 /// Classifies an attempt by what it says about the health of its receiver.
-fn classify_response(attempt: EndedAttempt, record: &Settle) -> ResponseKind {
+fn classify_response(attempt: EndedAttempt, record: &RecordAttempt) -> ResponseKind {
     match record.result {
         // `DeliveredLast` is a success with which the receiver also ends the task.
         AttemptResult::Delivered | AttemptResult::DeliveredLast => ResponseKind::Success,

@@ -254,7 +254,7 @@ impl Dispatcher {
 
         let due = if is_notification {
             due_results(&task.state, now_ms)
-        } else if task.state.extract.calendar.is_some() {
+        } else if task.state.definition_summary.calendar.is_some() {
             Box::pin(self.find_attempts_within_calendar(task, able_to_send_since_ms, now_ms)).await
         } else {
             // Due times that passed before this node could send count as missed.
@@ -283,7 +283,7 @@ impl Dispatcher {
             return Some(Step::SendNothing(self.report_abandoned_claim(run, task, claim)));
         }
 
-        let uses_calendar = task.state.extract.calendar.is_some();
+        let uses_calendar = task.state.definition_summary.calendar.is_some();
         if uses_calendar && let Some(step) = Box::pin(self.apply_calendar_changes(group, run, task, now_ms)).await {
             return Some(step);
         }

@@ -16,7 +16,7 @@ use xcron_core::features::jobs::ACCEPTED;
 use xcron_core::features::overdue::gone;
 use xcron_core::intent::passed;
 use xcron_core::op::calendar::Preconditions;
-use xcron_core::op::{AttemptResult, Claim, EncodedOps, FireRef, Op, Reply, Resume, Settle, Stamp};
+use xcron_core::op::{AttemptResult, Claim, EncodedOps, FireRef, Op, RecordAttempt, Reply, Resume, Stamp};
 use xcron_core::reason::Reason;
 use xcron_core::retry::{Attempted, TargetAnswer};
 use xcron_core::task::{FireKey, LiveFire, Outcome, TaskState, Trigger};
@@ -82,7 +82,7 @@ impl Dispatcher {
             AttemptResult::DeliveredLast if attempt.fire.trigger == Trigger::Result => AttemptResult::Delivered,
             decided => decided,
         };
-        let mut settle = Settle {
+        let mut settle = RecordAttempt {
             result,
             is_sent,
             took_ms: Some(ended.took_ms),
@@ -118,20 +118,26 @@ impl Dispatcher {
     }
 
     /// The report of a due time that is skipped without an attempt.
-    pub(super) fn skip_record(&self, fire: Queued, task: &LoadedTask, attempt: DueAttempt, reason: Reason) -> Settle {
+    pub(super) fn skip_record(
+        &self,
+        fire: Queued,
+        task: &LoadedTask,
+        attempt: DueAttempt,
+        reason: Reason,
+    ) -> RecordAttempt {
         let at_ms = self.0.parts.trusted_clock.best_ms();
-        Settle {
+        RecordAttempt {
             attempt: 0,
             ..report_of(fire, task, attempt, reason, at_ms)
         }
     }
 
     /// The report of a fire that was claimed and has no report.
-    pub(super) fn unknown(&self, fire: Queued, task: &LoadedTask, claimed: &LiveFire) -> Settle {
+    pub(super) fn unknown(&self, fire: Queued, task: &LoadedTask, claimed: &LiveFire) -> RecordAttempt {
         let claimed = DueAttempt::of(claimed, &task.state);
         let at_ms = self.0.parts.trusted_clock.best_ms();
         // Also if an edit has made the task at least once since: the run was promised one request at most.
-        let settle = Settle {
+        let settle = RecordAttempt {
             result: AttemptResult::Unknown,
             is_sent: true,
             ..report_of(fire, task, claimed, Reason::Unknown, at_ms)
@@ -142,9 +148,9 @@ impl Dispatcher {
 
     /// What is reported of a claim under which no attempt was begun, since a client has stopped the fire meanwhile: if it is still due,
     /// as after a pause that was ended at once, it is claimed again.
-    pub(super) fn released(&self, fire: Queued, task: &LoadedTask, attempt: DueAttempt) -> Settle {
+    pub(super) fn released(&self, fire: Queued, task: &LoadedTask, attempt: DueAttempt) -> RecordAttempt {
         let at_ms = self.0.parts.trusted_clock.best_ms();
-        Settle {
+        RecordAttempt {
             // The clock may have been set back since the claim.
             result: AttemptResult::Retry {
                 at_ms: at_ms.max(attempt.not_before_ms),
@@ -154,7 +160,7 @@ impl Dispatcher {
     }
 
     /// Logs a failed fire, with a limit for each target.
-    fn log_failure(&self, task: &LoadedTask, settle: &Settle) {
+    fn log_failure(&self, task: &LoadedTask, settle: &RecordAttempt) {
         if !matches!(
             settle.result,
             AttemptResult::Failed | AttemptResult::Stop | AttemptResult::Unknown
@@ -210,7 +216,7 @@ impl Dispatcher {
 
     pub(super) fn tell_settled(&self, group: &Group, outcome: &AttemptOutcome) {
         if self.0.events.is_heard() {
-            let Settle { of, at_ms, reason, .. } = outcome.settle;
+            let RecordAttempt { of, at_ms, reason, .. } = outcome.settle;
             self.tell(group, (of.key, of.fire), of.expected_ms, (at_ms, Some(reason)));
         }
     }
@@ -355,11 +361,11 @@ pub(super) fn is_acceptance(answer: &TargetAnswer) -> bool {
 }
 
 /// The `webhook-id` of the fire.
-fn fire_id(task: &LoadedTask, Settle { of, .. }: &Settle) -> FireId {
+fn fire_id(task: &LoadedTask, RecordAttempt { of, .. }: &RecordAttempt) -> FireId {
     task.state.run(of.fire).id(of.key)
 }
 
-fn log_span(task: &LoadedTask, settle: &Settle) {
+fn log_span(task: &LoadedTask, settle: &RecordAttempt) {
     tracing::debug!(
         target: "xcron::spans",
         task = task.id.as_str(),
@@ -375,8 +381,8 @@ fn log_span(task: &LoadedTask, settle: &Settle) {
 }
 
 /// A report that no byte was sent and the due is skipped, for others to be made of.
-fn report_of(fire: Queued, task: &LoadedTask, attempt: DueAttempt, reason: Reason, at_ms: u64) -> Settle {
-    Settle {
+fn report_of(fire: Queued, task: &LoadedTask, attempt: DueAttempt, reason: Reason, at_ms: u64) -> RecordAttempt {
+    RecordAttempt {
         of: fire_ref(fire, task.state.revision, attempt),
         attempt: attempt.attempt,
         result: AttemptResult::Skipped,

@@ -8,7 +8,7 @@ use crate::dispatch::{Dispatcher, Queued};
 use xcron_core::directory::Restored;
 use xcron_core::due::DueAttempt;
 use xcron_core::features::periods::due::scheduled_ms;
-use xcron_core::op::{AttemptResult, Settle};
+use xcron_core::op::{AttemptResult, RecordAttempt};
 use xcron_core::reason::Reason;
 use xcron_core::task::MisfirePolicy;
 use xcron_outbound::deliver::Attempt;
@@ -116,7 +116,7 @@ impl Dispatcher {
         Some(AttemptReport::with_outcome(record, REVISIT_AT_ONCE))
     }
 
-    /// Builds the Raft log record (a `Settle`) that ends an attempt with the failure `result`. It is for an attempt
+    /// Builds the Raft log record (a `RecordAttempt`) that ends an attempt with the failure `result`. It is for an attempt
     /// that is not sent because the cluster was restored from a backup.
     fn failure_record_without_request(
         &self,
@@ -124,7 +124,7 @@ impl Dispatcher {
         task: &LoadedTask,
         attempt: DueAttempt,
         result: AttemptResult,
-    ) -> Settle {
+    ) -> RecordAttempt {
         // Start from the record of a skipped run, which also makes no request and has the right identity and times.
         // The reason is `Unknown`, because none of the specific reasons for a skip applies.
         let mut record = self.skip_record(run, task, attempt, Reason::Unknown);

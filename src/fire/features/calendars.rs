@@ -19,7 +19,7 @@ use xcron_core::directory::Directory;
 use xcron_core::features::calendars::{CalendarCopy, CalendarId};
 use xcron_core::op::Op;
 use xcron_core::op::calendar::{CalendarOp, CalendarUpdate, SeenCalendar};
-use xcron_core::secondary_index::Facet;
+use xcron_core::secondary_index::IndexTerm;
 use xcron_runtime::failure::Failure;
 use xcron_runtime::searches::Searches;
 use xcron_runtime::trusted_clock::TrustedClock;
@@ -187,8 +187,8 @@ impl Leader {
 
     /// Returns one page of the tasks that use a calendar, and the position of the next page, if any.
     fn tasks_of(&self, id: CalendarId, from: &[u8]) -> Result<(Vec<TaskKey>, Option<Vec<u8>>), StoreError> {
-        let uses_calendar = Facet::Label(id.label());
-        let page = TaskPage::of_facet(self.group.store(), uses_calendar, from, STEP_TASKS)?;
+        let uses_calendar = IndexTerm::Label(id.label());
+        let page = TaskPage::of_index_term(self.group.store(), uses_calendar, from, STEP_TASKS)?;
         let keys = page.keys().collect();
         Ok((keys, page.next_start))
     }

@@ -27,7 +27,7 @@ use xcron_core::features::periods::due::review;
 use xcron_core::features::periods::ledger::{RestoredLedgers, Unmet};
 use xcron_core::features::periods::needs::{DependencyCheck, ParentAnswers, ParentQuery, judge};
 use xcron_core::op::Op;
-use xcron_core::secondary_index::{BLOCKED, Facet, UNCHECKED, WITH_OPEN_PERIOD, WITH_PERIOD};
+use xcron_core::secondary_index::{BLOCKED, IndexTerm, UNCHECKED, WITH_OPEN_PERIOD, WITH_PERIOD};
 use xcron_core::task::TaskView;
 use xcron_runtime::failure::Failure;
 use xcron_runtime::trusted_clock::TrustedClock;
@@ -507,7 +507,7 @@ async fn tasks_in_index(store: &GroupStore, internal_label: u64) -> Result<Vec<T
     let mut from = FIRST_PAGE.to_vec();
 
     loop {
-        let page = TaskPage::of_facet(store, Facet::Label(internal_label), &from, TASKS_AT_ONCE)?;
+        let page = TaskPage::of_index_term(store, IndexTerm::Label(internal_label), &from, TASKS_AT_ONCE)?;
         keys.extend(page.keys());
 
         let Some(next_start) = page.next_start else {

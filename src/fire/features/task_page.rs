@@ -1,6 +1,6 @@
 //! Reads the tasks that a Raft group's secondary indexes list, one page at a time.
 
-use xcron_core::secondary_index::{Facet, id_text};
+use xcron_core::secondary_index::{IndexTerm, id_text};
 use xcron_storage::store::{GroupStore, Indexed, StoreError};
 use xcron_types::id::{DEFAULT, TaskKey};
 
@@ -17,16 +17,21 @@ pub(super) struct TaskPage {
 }
 
 impl TaskPage {
-    /// Reads up to `size` of the tasks that have a property (`facet`), such as a label or a running job. Starts at the
+    /// Reads up to `size` of the tasks that have a property (`index_term`), such as a label or a running job. Starts at the
     /// position `from`.
     ///
-    /// Do not pass the facet of a callback's target. The store stops indexing a target that too many tasks share, and
+    /// Do not pass the index term of a callback's target. The store stops indexing a target that too many tasks share, and
     /// the page would then be empty.
-    pub(super) fn of_facet(store: &GroupStore, facet: Facet, from: &[u8], size: usize) -> Result<Self, StoreError> {
+    pub(super) fn of_index_term(
+        store: &GroupStore,
+        index_term: IndexTerm,
+        from: &[u8],
+        size: usize,
+    ) -> Result<Self, StoreError> {
         let size_with_extra_row = size + 1;
-        match store.with_facet_bounded(facet, from, size_with_extra_row)? {
+        match store.with_index_term_bounded(index_term, from, size_with_extra_row)? {
             Some(scan) => Ok(Self::split_off_extra_row(scan, size)),
-            // The facet is not indexed.
+            // The index term is not indexed.
             None => Ok(Self::default()),
         }
     }

@@ -19,11 +19,11 @@ use hyper::{Method, Uri};
 use parking_lot::Mutex;
 
 use crate::auth::access::secrets::SecretAccess;
-use crate::foresight::Foresight;
 use crate::http::error::ApiError;
 use crate::http::operation::is_monitoring;
 use crate::http::rate::{RequestClient, RequestRate};
 use crate::http::signature::Endpoint;
+use crate::risk_monitor::RiskMonitor;
 use xcron_cluster::router::DirectoryCalls;
 use xcron_core::access::{Scope, TOKEN_PREFIX, TokenDigest};
 use xcron_core::directory::RevokedToken;
@@ -74,7 +74,7 @@ pub struct Access(Arc<Inner>);
 struct Inner {
     report_urls: OnceLock<ReportUrls>,
     /// Learns which expiring tokens are in use.
-    foresight: OnceLock<Arc<Foresight>>,
+    risk_monitor: OnceLock<Arc<RiskMonitor>>,
     rules: AccessRules,
     clock: Arc<dyn Clock>,
     is_operator: IsOperator,
@@ -162,7 +162,7 @@ impl Access {
             is_operator,
             directory: OnceLock::new(),
             report_urls: OnceLock::new(),
-            foresight: OnceLock::new(),
+            risk_monitor: OnceLock::new(),
             tokens: Mutex::default(),
         }))
     }
@@ -178,8 +178,8 @@ impl Access {
         self.0.report_urls.get_or_init(|| urls);
     }
 
-    pub(crate) fn note_tokens_in(&self, foresight: Arc<Foresight>) {
-        self.0.foresight.get_or_init(|| foresight);
+    pub(crate) fn note_tokens_in(&self, risk_monitor: Arc<RiskMonitor>) {
+        self.0.risk_monitor.get_or_init(|| risk_monitor);
     }
 
     pub(crate) fn trusted_proxies(&self) -> &Networks {
@@ -247,7 +247,7 @@ impl Access {
         if !matches!(identity.0, Err(Unidentified::Unknown)) || !may_create(request.method(), request.uri().path()) {
             return;
         }
-        let Some((token, foresight)) = bearer(request.headers()).zip(self.0.foresight.get()) else {
+        let Some((token, risk_monitor)) = bearer(request.headers()).zip(self.0.risk_monitor.get()) else {
             return;
         };
 
@@ -256,7 +256,9 @@ impl Access {
         if let Some(revoked) = tokens.revoked.iter().find(|revoked| revoked.digest == digest)
             && self.0.clock.real_ms() < revoked.forget_ms
         {
-            foresight.clients.note_revoked_create(revoked, self.0.clock.wall_ms());
+            risk_monitor
+                .clients
+                .note_revoked_create(revoked, self.0.clock.wall_ms());
         }
     }
 
@@ -346,8 +348,8 @@ impl Access {
         let callers = directory.and_then(|directory| self.callers(directory.as_ref()));
         let callers = callers.ok_or(Unidentified::Unconfirmed)?;
         let (caller, expire_ms) = callers.get(&digest).ok_or(Unidentified::Unknown)?;
-        if is_use && let (Some(expire_ms), Some(foresight)) = (expire_ms, self.0.foresight.get()) {
-            foresight
+        if is_use && let (Some(expire_ms), Some(risk_monitor)) = (expire_ms, self.0.risk_monitor.get()) {
+            risk_monitor
                 .clients
                 .note_token(&caller.name, *expire_ms, self.0.clock.real_ms());
         }

@@ -78,7 +78,7 @@ impl BlockedUrls {
     }
 
     fn among<'u>(api: &ApiState, urls: impl Iterator<Item = (&'static str, &'u String)>) -> Option<Self> {
-        let rules = api.foresight.target_rules.as_ref()?;
+        let rules = api.risk_monitor.target_rules.as_ref()?;
 
         let mut blocked = Vec::new();
         for (field, url) in urls {

@@ -123,7 +123,7 @@ pub(crate) async fn write_with<'a>(
     })?;
     let written = written.map_err(|failed| words.error(failed));
     if let (Err(error), Some(namespace)) = (&written, created_in) {
-        let clients = &api.foresight.clients;
+        let clients = &api.risk_monitor.clients;
         clients.note_refused_create(&namespace, &error.code, api.clock.wall_ms());
     }
     if let Ok(written) = &written

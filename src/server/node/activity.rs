@@ -4,10 +4,10 @@ use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 
-use crate::foresight::Foresight;
 use crate::node::metrics::AllMetrics;
 use crate::node::outdated_peers;
 use crate::node::shared::OwnSettings;
+use crate::risk_monitor::RiskMonitor;
 use crate::{Audit, Operations};
 use tokio::sync::watch;
 use xcron_cluster::admin::{OwnActivity, SuspectTargets};
@@ -39,7 +39,7 @@ pub(super) struct ActivitySources {
     pub(super) groups: Groups,
     pub(super) view: watch::Receiver<Arc<ClusterView>>,
     pub(super) space: Space,
-    pub(super) foresight: Arc<Foresight>,
+    pub(super) risk_monitor: Arc<RiskMonitor>,
     pub(super) trusted_clock: TrustedClock,
     pub(super) output_bytes_max: u64,
     pub(super) dispatcher: Dispatcher,
@@ -91,7 +91,7 @@ impl OwnActivity for ActivitySources {
     fn findings(&self) -> Vec<HealthFinding> {
         let expiry_secs = self.metrics.api.certificate_expiry.get().unsigned_abs();
         let own = [
-            self.foresight
+            self.risk_monitor
                 .certificate_problem(expiry_secs, self.trusted_clock.real_ms()),
             self.trusted_clock
                 .hold()
@@ -101,20 +101,20 @@ impl OwnActivity for ActivitySources {
             .into_iter()
             .flatten()
             .map(|line| HealthFinding::new(FindingKind::Node, None, line));
-        let blocked = self.foresight.problems().into_iter();
+        let blocked = self.risk_monitor.problems().into_iter();
         let blocked =
             blocked.map(|(namespace, line)| HealthFinding::new(FindingKind::BlockedTarget, Some(&namespace), line));
         let mut findings: Vec<_> = own.chain(blocked).collect();
 
         findings.extend(self.filling_disk());
-        let certificate = self.foresight.unrenewed_certificate(self.trusted_clock.real_ms());
+        let certificate = self.risk_monitor.unrenewed_certificate(self.trusted_clock.real_ms());
         findings.extend(certificate.map(|message| risk("certificate", message)));
         findings.extend(self.dispatcher.late_work());
         for peer in outdated_peers::to_report(&self.view.borrow()) {
             findings.push(risk("outdated_node", peer.to_string()));
         }
 
-        let clients = &self.foresight.clients;
+        let clients = &self.risk_monitor.clients;
         findings.extend(clients.refused_creates(self.trusted_clock.best_ms()));
         if let Some(directory) = self.directory.borrow().clone() {
             findings.extend(clients.expiring_tokens(&directory, self.trusted_clock.real_ms()));

@@ -9,7 +9,6 @@ use tokio::task::JoinSet;
 
 use crate::Operations;
 use crate::config::Config;
-use crate::foresight::Foresight;
 use crate::node::activity::ActivitySources;
 use crate::node::answers::Answers;
 use crate::node::disk_monitor::{trim, watch_disk};
@@ -21,6 +20,7 @@ use crate::node::shared::OwnSettings;
 use crate::node::time::{trusted_clock, watch_time};
 use crate::node::world::World;
 use crate::node::{Node, found};
+use crate::risk_monitor::RiskMonitor;
 use xcron_cluster::admin::{self, Cluster, Nodes, Routes};
 use xcron_cluster::net::{self, Peers};
 use xcron_cluster::peer::{Call, NoPeers};
@@ -117,11 +117,11 @@ impl Node {
         compact_logs(&groups, space.clone(), &directory, &mut watches);
         watches.spawn(keep_calendars(&common, &directory, &dispatcher));
         watches.spawn(periods(&common, &router));
-        let foresight = foresight(&common, &mut watches);
+        let risk_monitor = risk_monitor(&common, &mut watches);
 
         // Report on the cluster, and send its alerts.
         let operations = Arc::<Operations>::default();
-        let sources = activity_sources(&common, &directory, &dispatcher, &foresight, &operations);
+        let sources = activity_sources(&common, &directory, &dispatcher, &risk_monitor, &operations);
         let cluster = part_in_cluster(&common, &directory, sources, routes, peers);
         watches.spawn(keep_alerts(&common, &router, &directory, &cluster));
         watches.extend(origins.map(|origins| origins.follow(cluster.clone())));
@@ -135,7 +135,7 @@ impl Node {
         watch_time(&mut loops, &groups, searches, &world, &trusted_clock, &failure);
 
         Ok(Self {
-            foresight,
+            risk_monitor,
             operations,
             config,
             channels: channel_parts(&world),
@@ -209,20 +209,20 @@ fn compact_logs(groups: &Groups, space: Space, directory: &DirectoryFollower, wa
     ));
 }
 
-fn foresight<P>(common: &CommonParts<'_, P>, watches: &mut JoinSet<()>) -> Arc<Foresight> {
-    let foresight = Arc::new(Foresight::new(
+fn risk_monitor<P>(common: &CommonParts<'_, P>, watches: &mut JoinSet<()>) -> Arc<RiskMonitor> {
+    let risk_monitor = Arc::new(RiskMonitor::new(
         common.world.deliver.clone(),
         common.config.target_rules(),
         common.config.is_set_up(),
     ));
-    if foresight.target_rules.is_some() {
+    if risk_monitor.target_rules.is_some() {
         watches.spawn(
-            foresight
+            risk_monitor
                 .clone()
                 .watch_blocked_targets(common.groups.clone(), common.world.metrics.fire.targets_blocked.clone()),
         );
     }
-    foresight
+    risk_monitor
 }
 
 /// Keeps a copy of the directory, and the limits of flows that it has.
@@ -357,7 +357,7 @@ fn activity_sources<P>(
     common: &CommonParts<'_, P>,
     directory: &DirectoryFollower,
     dispatcher: &Dispatcher,
-    foresight: &Arc<Foresight>,
+    risk_monitor: &Arc<RiskMonitor>,
     operations: &Arc<Operations>,
 ) -> ActivitySources {
     ActivitySources {
@@ -366,7 +366,7 @@ fn activity_sources<P>(
             dispatcher.report_urls().secret.clone(),
             &common.world.header_keys,
         ),
-        foresight: foresight.clone(),
+        risk_monitor: risk_monitor.clone(),
         view: common.world.view.clone(),
         space: common.space.clone(),
         trusted_clock: common.trusted_clock.clone(),

@@ -16,7 +16,7 @@ use rustls::server::{ClientHello, ParsedCertificate, ResolvesServerCert};
 use rustls::sign::CertifiedKey;
 use rustls::{CertificateError, RootCertStore};
 
-use crate::foresight::Validity;
+use crate::risk_monitor::Validity;
 use xcron_runtime::trust::{certificates_in, crypto_provider};
 
 /// The files cannot be used as a certificate and its key.

@@ -176,8 +176,8 @@ impl ApiServer {
         let _ = self.whole.set(app);
     }
 
-    pub(super) fn note_tokens_in(&self, foresight: Arc<crate::foresight::Foresight>) {
-        self.access.note_tokens_in(foresight);
+    pub(super) fn note_tokens_in(&self, risk_monitor: Arc<crate::risk_monitor::RiskMonitor>) {
+        self.access.note_tokens_in(risk_monitor);
     }
 
     /// Accepts no more connections. Completes when the open requests have ended.

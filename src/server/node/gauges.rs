@@ -12,7 +12,7 @@ use crate::node::readiness::Unserved;
 use xcron_cluster::gossip::ClusterView;
 use xcron_cluster::raft::{Group, Groups};
 use xcron_core::activity::{AHEAD_SECS, DueCount};
-use xcron_core::secondary_index::Facet;
+use xcron_core::secondary_index::IndexTerm;
 use xcron_fire::dispatch::Dispatcher;
 use xcron_fire::features::jobs::count_jobs;
 use xcron_fire::windows::Windows;
@@ -77,13 +77,13 @@ impl GaugeSources {
         // A group that cannot be read stops the node by itself.
         let failed = led
             .iter()
-            .filter_map(|group| group.store().facet_count(Facet::Failed).ok());
+            .filter_map(|group| group.store().index_count(IndexTerm::Failed).ok());
         fire.tasks_failed.set(failed.map(|count| count.tasks).sum::<u64>());
         (fire.jobs_running).set(led.iter().map(|group| count_jobs(group, None)).sum::<u64>());
         let paused = |group: &Group| {
             group
                 .store()
-                .with_facet_bounded(Facet::Paused, &[], AHEAD_ROWS_MAX / led.len())
+                .with_index_term_bounded(IndexTerm::Paused, &[], AHEAD_ROWS_MAX / led.len())
                 .ok()?
         };
         fire.tasks_paused

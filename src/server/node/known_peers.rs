@@ -17,7 +17,7 @@ use tokio::time::timeout;
 
 use crate::node::found::resolve;
 use xcron_cluster::gossip::{ClusterView, Network};
-use xcron_cluster::net::{Dial, Greeting, LogMark, Remember};
+use xcron_cluster::net::{Dial, Greeting, LogMark, PeerProgressStore};
 use xcron_runtime::clock::Clock;
 use xcron_storage::identity::{IdentityError, IdentityStore, KNOWN_PEERS_MAX, KnownPeer};
 use xcron_types::id::{NodeId, Progress, PublicKey, Start};
@@ -246,7 +246,7 @@ impl Table {
     }
 }
 
-impl Remember for Memory {
+impl PeerProgressStore for Memory {
     fn own(&self) -> Progress {
         Progress {
             start: *self.0.own_start.lock(),

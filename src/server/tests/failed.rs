@@ -13,7 +13,7 @@ pub(super) fn failures(pages: &[Vec<TaskView>], (from, before_ms): (DueCursor, u
             range_ms: None,
             task: view.task.id.clone(),
             outcome: *outcome,
-            labels: view.state.extract.labels.clone(),
+            labels: view.state.definition_summary.labels.clone(),
             target: view.state.target,
             origin: xcron_core::origin::origin_text(&view.task.definition.callback.url),
             is_redriven: false,

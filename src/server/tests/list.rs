@@ -2,7 +2,7 @@
 
 use super::*;
 use xcron_cluster::router::Missing;
-use xcron_core::secondary_index::{Facet, id_text, label};
+use xcron_core::secondary_index::{IndexTerm, id_text, label};
 use xcron_core::task::testing::{once, task, view};
 use xcron_core::task::{Life, PauseState};
 use xcron_types::id::GroupId;
@@ -65,7 +65,7 @@ fn tasks() -> FakeTasks {
     finished.task.definition.labels = [("team", "a"), ("tier", "1")]
         .map(|(n, v)| (n.to_owned(), v.to_owned()))
         .into();
-    finished.state.extract.labels = [("team", "a"), ("tier", "1")].map(|(n, v)| label(n, v)).into();
+    finished.state.definition_summary.labels = [("team", "a"), ("tier", "1")].map(|(n, v)| label(n, v)).into();
     let mut failed = due("c", 3);
     for fire in fires::fires(u64::MAX, 1).fires {
         failed.state.failures.open(fire.outcome);
@@ -143,21 +143,38 @@ async fn the_filter_with_the_fewest_tasks_is_read_from_its_index() {
         ("?status=pending", None),
         ("?id_prefix=a&kind=periodic", Some(FoundBy::Ids("/a".to_owned()))),
         ("?id_prefix=a&label=team=a", Some(FoundBy::Ids("/a".to_owned()))),
-        ("?id_prefix=a&status=paused", Some(FoundBy::Facet(Facet::Paused))),
-        ("?label=team=a&status=paused", Some(FoundBy::Facet(Facet::Paused))),
+        (
+            "?id_prefix=a&status=paused",
+            Some(FoundBy::IndexTerm(IndexTerm::Paused)),
+        ),
+        (
+            "?label=team=a&status=paused",
+            Some(FoundBy::IndexTerm(IndexTerm::Paused)),
+        ),
         ("?health=scheduled", None),
-        ("?health=running&id_prefix=a", Some(FoundBy::Facet(Facet::Running))),
-        ("?health=retrying&label=team=a", Some(FoundBy::Facet(Facet::Retrying))),
-        ("?health=paused", Some(FoundBy::Facet(Facet::Paused))),
-        ("?health=failed", Some(FoundBy::Facet(Facet::Failed))),
+        (
+            "?health=running&id_prefix=a",
+            Some(FoundBy::IndexTerm(IndexTerm::Running)),
+        ),
+        (
+            "?health=retrying&label=team=a",
+            Some(FoundBy::IndexTerm(IndexTerm::Retrying)),
+        ),
+        ("?health=paused", Some(FoundBy::IndexTerm(IndexTerm::Paused))),
+        ("?health=failed", Some(FoundBy::IndexTerm(IndexTerm::Failed))),
         (
             "?health=failing",
-            Some(FoundBy::Facet(Facet::Label(xcron_core::secondary_index::periodic()))),
+            Some(FoundBy::IndexTerm(IndexTerm::Label(
+                xcron_core::secondary_index::periodic(),
+            ))),
         ),
-        ("?status=paused&failed=true", Some(FoundBy::Facet(Facet::Failed))),
+        (
+            "?status=paused&failed=true",
+            Some(FoundBy::IndexTerm(IndexTerm::Failed)),
+        ),
         (
             "?kind=periodic&label=team=a",
-            Some(FoundBy::Facet(Facet::Label(label("team", "a")))),
+            Some(FoundBy::IndexTerm(IndexTerm::Label(label("team", "a")))),
         ),
     ] {
         let tasks = tasks();

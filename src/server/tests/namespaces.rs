@@ -16,7 +16,7 @@ fn both() -> FakeTasks {
     let mut other = plain.clone();
     other.id = other.id.within(&billing());
     let mut other = view(other, at_ms);
-    other.state.extract.labels = vec![secondary_index::namespace("billing")];
+    other.state.definition_summary.labels = vec![secondary_index::namespace("billing")];
     FakeTasks {
         pages: vec![vec![view(plain, at_ms), other]],
         ..FakeTasks::default()

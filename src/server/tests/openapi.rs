@@ -229,7 +229,7 @@ mod long {
 
     #[tokio::test]
     async fn no_example_expires() {
-    send_examples(50).await;
+        send_examples(50).await;
     }
 }
 

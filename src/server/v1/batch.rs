@@ -426,7 +426,7 @@ impl Batch {
             if let (Some(request), Err(error)) = (id, &result)
                 && matches!(request.intent, Intent::Create(_))
             {
-                let clients = &api.foresight.clients;
+                let clients = &api.risk_monitor.clients;
                 clients.note_refused_create(request.id.namespace(), &error.code, request.received_ms);
             }
             let audited = trail::result(&result);

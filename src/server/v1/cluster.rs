@@ -80,7 +80,7 @@ async fn status(
     }
 
     let expiry_secs = api.metrics.certificate_expiry.get().unsigned_abs();
-    if let Some(message) = api.foresight.certificate_problem(expiry_secs, api.clock.real_ms()) {
+    if let Some(message) = api.risk_monitor.certificate_problem(expiry_secs, api.clock.real_ms()) {
         status.push_problem(ClusterProblem::Other { message });
     }
     Ok(Json(status))

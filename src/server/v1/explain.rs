@@ -91,10 +91,10 @@ async fn explain_task(
         let held = within(timeout, adaptive_limit(&api, &view, language)).await;
         explained.text.extend(held.flatten());
         explained.text.extend(
-            api.foresight
+            api.risk_monitor
                 .blocked_host(&view.task)
                 .await
-                .map(|host| crate::foresight::blocked_text(&host, language)),
+                .map(|host| crate::risk_monitor::blocked_text(&host, language)),
         );
     }
     Ok(Json(explained))

@@ -243,7 +243,7 @@ impl Wanted {
     }
 
     pub(super) fn includes_task(&self, TaskView { task, state }: &TaskView) -> bool {
-        self.namespace.as_str() == task.id.namespace() && self.accepts(&state.extract.labels, state.target)
+        self.namespace.as_str() == task.id.namespace() && self.accepts(&state.definition_summary.labels, state.target)
     }
 
     fn matches(&self, fire: &router::FailedFire) -> bool {

@@ -17,7 +17,7 @@ use crate::v1::paging::{due_text, incomplete, read_due, target};
 use crate::{ApiState, Shared};
 use xcron_cluster::router::{self, CallResult, Consistency, Cursor, DueCursor, Failed, Missing, NotDone, task_bytes};
 use xcron_core::flow::{is_timers_flow, timers_flow_of};
-use xcron_core::secondary_index::{self, Facet, FoundBy, label as label_hash};
+use xcron_core::secondary_index::{self, FoundBy, IndexTerm, label as label_hash};
 use xcron_core::target::Target;
 use xcron_core::task::{Definition, Life, TaskView};
 use xcron_types::common::PageQuery;
@@ -385,20 +385,20 @@ impl Filter {
         let label = self
             .labels
             .first()
-            .map(|(name, value)| Facet::Label(label_hash(name, value)));
-        let failed = self.has_failed.then_some(Facet::Failed);
-        let paused = (self.status == Some(StatusFilter::Paused)).then_some(Facet::Paused);
+            .map(|(name, value)| IndexTerm::Label(label_hash(name, value)));
+        let failed = self.has_failed.then_some(IndexTerm::Failed);
+        let paused = (self.status == Some(StatusFilter::Paused)).then_some(IndexTerm::Paused);
         let namespace = (!self.namespace.is_default()).then_some(self.namespace.as_str());
         // The index of `timers-HASH` lacks the tasks in the flows of its handlers.
         let indexed_flow = self.flow.as_deref().filter(|name| !is_timers_flow(name));
-        let flow = indexed_flow.map(|name| Facet::Label(secondary_index::flow(name)));
-        let periodic = (self.is_periodic == Some(true)).then(|| Facet::Label(secondary_index::periodic()));
+        let flow = indexed_flow.map(|name| IndexTerm::Label(secondary_index::flow(name)));
+        let periodic = (self.is_periodic == Some(true)).then(|| IndexTerm::Label(secondary_index::periodic()));
         let by_health = self.health.and_then(|health| match health {
-            Health::Running => Some(Facet::Running),
-            Health::Retrying => Some(Facet::Retrying),
-            Health::Failing => Some(Facet::Label(secondary_index::periodic())),
-            Health::Paused => Some(Facet::Paused),
-            Health::Failed => Some(Facet::Failed),
+            Health::Running => Some(IndexTerm::Running),
+            Health::Retrying => Some(IndexTerm::Retrying),
+            Health::Failing => Some(IndexTerm::Label(secondary_index::periodic())),
+            Health::Paused => Some(IndexTerm::Paused),
+            Health::Failed => Some(IndexTerm::Failed),
             _ => None,
         });
         let rare = by_health.or(failed).or(paused);
@@ -408,13 +408,15 @@ impl Filter {
         rare.or(self
             .owner
             .as_deref()
-            .map(|name| Facet::Label(secondary_index::owner(name))))
+            .map(|name| IndexTerm::Label(secondary_index::owner(name))))
             .or(label)
-            .or(self.has_period.then_some(Facet::Label(secondary_index::WITH_PERIOD)))
+            .or(self
+                .has_period
+                .then_some(IndexTerm::Label(secondary_index::WITH_PERIOD)))
             .or(flow)
-            .or(self.target.map(Facet::target))
+            .or(self.target.map(IndexTerm::target))
             .or(periodic)
-            .map(FoundBy::Facet)
+            .map(FoundBy::IndexTerm)
     }
 
     /// The position after this task in its group.
@@ -427,13 +429,13 @@ impl Filter {
 
     /// Reads some tasks of one group: those in the index, or all. Not all of them match.
     async fn read(&self, api: &ApiState, from: Cursor) -> CallResult<router::Page> {
-        let facet = match self.index() {
+        let index_term = match self.index() {
             Some(ids @ FoundBy::Ids(_)) => return api.tasks.find(ids, from).await,
-            Some(FoundBy::Facet(facet)) => Some(facet),
+            Some(FoundBy::IndexTerm(index_term)) => Some(index_term),
             None => None,
         };
         (api.tasks)
-            .page_of(&self.namespace, facet, from, Consistency::Stale)
+            .page_of(&self.namespace, index_term, from, Consistency::Stale)
             .await
     }
 

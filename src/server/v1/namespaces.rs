@@ -110,7 +110,7 @@ async fn notable_namespaces(
         .keys()
         .chain(directory.calendars.keys())
         .map(|key| parts_of(key).0);
-    let blocked = api.foresight.problems();
+    let blocked = api.risk_monitor.problems();
     let names: BTreeSet<&str> = with_rules
         .chain(blocked.iter().map(|(name, _)| name.as_str()))
         .chain(always_listed.iter().copied())
@@ -345,7 +345,7 @@ async fn problems(api: &ApiState, directory: &Directory, name: &str, visibility:
     };
     let mut problems: Vec<String> = directory.calendars_of(name).filter_map(expiry).collect();
     problems.extend(
-        api.foresight
+        api.risk_monitor
             .problems()
             .into_iter()
             .filter(|(of, _)| of == name)

@@ -217,7 +217,7 @@ async fn revoke(
 
 /// Records a revoked token, so that the health report can name it if a program goes on using it.
 async fn remember_revoked(api: &ApiState, name: &str, token: &access::Token) -> CallResult<()> {
-    let _turn = api.foresight.clients.revoking.lock().await;
+    let _turn = api.risk_monitor.clients.revoking.lock().await;
     let directory = api.directory.newest().await?;
     api.directory
         .edit(directory.remember_revoked(name, token, api.clock.real_ms()))

@@ -62,7 +62,7 @@ impl GroupStore {
         }
 
         // Auxiliary rows are stored in the table of the secondary indexes.
-        let encoded = self.kv().scan_bounded(Table::Facet, first, end, limit)?;
+        let encoded = self.kv().scan_bounded(Table::IndexTerm, first, end, limit)?;
 
         let common_prefix = key::auxiliary_start(self.group(), R::KIND);
         decode_scan(encoded, common_prefix.len()).ok_or_else(|| StoreError::Torn {

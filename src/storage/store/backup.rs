@@ -24,7 +24,7 @@ use xcron_types::id::GroupId;
 /// A part is closed when it has this many bytes.
 const PART_BYTES: usize = 512 << 10;
 /// Of the last one, only the auxiliary rows are read: the indexes follow from the states.
-const TABLES: [Table; 4] = [Table::Task, Table::State, Table::History, Table::Facet];
+const TABLES: [Table; 4] = [Table::Task, Table::State, Table::History, Table::IndexTerm];
 
 /// One group at one position of its log. The store keeps overwritten rows as long as it exists.
 #[derive(Clone)]
@@ -46,7 +46,7 @@ impl BackupView {
         let mut bytes = 0;
         for table in TABLES.into_iter().filter(|table| *table as u8 >= *first_table) {
             let (mut from, end) = range(self.head.groups, self.head.group, table);
-            if table == Table::Facet {
+            if table == Table::IndexTerm {
                 from = key::auxiliary_start(self.head.group, AuxKind::ALL[0]).to_vec();
             }
             if table as u8 == *first_table {
@@ -83,7 +83,7 @@ impl BackupView {
             Table::State if self.head.group == GroupId::DIRECTORY => BackupRow::Directory(value),
             Table::State => BackupRow::State(key::parse_task(&key)?, value),
             Table::Task => BackupRow::Task(key::parse_task(&key)?, value),
-            Table::Facet => BackupRow::Auxiliary(key::parse_auxiliary(&key)?, value),
+            Table::IndexTerm => BackupRow::Auxiliary(key::parse_auxiliary(&key)?, value),
             _ => {
                 let (task, number) = key.split_last_chunk()?;
                 BackupRow::History(key::parse_task(task)?, u32::from_be_bytes(*number), value)

@@ -15,8 +15,8 @@ use crate::header_keys::HeaderKeys;
 use crate::store::alert_rules::DecodedRules;
 use crate::store::commits::{Commits, GroupMeta};
 use crate::store::error::StoreError;
-use crate::store::facet_counts::KnownFacets;
 use crate::store::fjall_kv::write_batch::WriteBatch;
+use crate::store::index_counts::KnownIndexTerms;
 use crate::store::key::{self, Fact, Table};
 use crate::store::kv::{Kv, Row, Scanned, Write, lock_unless_stalled};
 use crate::store::prepared::Prepared;
@@ -68,7 +68,7 @@ struct Mark {
     at_ms: u64,
     rows: Rows,
     commits: Commits,
-    facets: KnownFacets,
+    index_terms: KnownIndexTerms,
 }
 
 /// What is happening to the group's rows.
@@ -115,7 +115,7 @@ impl GroupStore {
                 at_ms,
                 rows: Rows::Whole,
                 commits,
-                facets: KnownFacets::default(),
+                index_terms: KnownIndexTerms::default(),
             }),
         }
     }
@@ -161,7 +161,7 @@ impl GroupStore {
         let mut batch = self.take_rows(changes);
 
         let mut mark = self.whole("an entry is applied")?;
-        self.write_facets(&changes.facets, &mut mark.facets, &mut batch)?;
+        self.write_index_terms(&changes.index_terms, &mut mark.index_terms, &mut batch)?;
 
         let added_dues = changes.dues.iter().filter(|due| due.after.is_some());
         let lowest = added_dues.map(|due| due.at_ms).min();
@@ -203,7 +203,7 @@ impl GroupStore {
             batch.set(Table::State, &key::directory(), Some(&row));
         }
         for (key, value) in changes.auxiliary.drain(..) {
-            batch.set(Table::Facet, &key::auxiliary(self.group, &key), value.as_deref());
+            batch.set(Table::IndexTerm, &key::auxiliary(self.group, &key), value.as_deref());
         }
 
         for change in &changes.ids {
@@ -403,7 +403,7 @@ impl GroupStore {
             at_ms: 0,
             rows: Rows::Replaced,
             commits: Commits::default(),
-            facets: KnownFacets::default(),
+            index_terms: KnownIndexTerms::default(),
         };
         self.move_mark(&mut mark, 0);
         Ok(())
@@ -538,7 +538,7 @@ impl View for GroupStore {
     }
 
     fn auxiliary(&self, key: &AuxKey) -> Result<Option<Bytes>, StoreError> {
-        Ok(self.kv.get(Table::Facet, &key::auxiliary(self.group, key))?)
+        Ok(self.kv.get(Table::IndexTerm, &key::auxiliary(self.group, key))?)
     }
 
     fn decode_alert_rules(&self, bytes: &[u8]) -> Result<Arc<RuleSet>, RecordError> {

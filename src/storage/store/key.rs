@@ -5,7 +5,7 @@
 
 use xcron_core::apply::{DueEntry, TimerKind};
 use xcron_core::auxiliary::{AuxKey, AuxKind};
-use xcron_core::secondary_index::Facet;
+use xcron_core::secondary_index::IndexTerm;
 use xcron_core::target::Target;
 use xcron_types::id::{GroupId, TaskId, TaskKey};
 
@@ -21,14 +21,14 @@ pub enum Table {
     Due = 2,
     /// `shard u16 | key 16 | number u32` -> page of the task's history.
     History = 3,
-    /// The facets and the ids of tasks, and how many tasks have some facets: see [`facet`], [`id`] and [`facet_count`]. Also the
+    /// The index terms and the ids of tasks, and how many tasks have some index terms: see [`index_term`], [`id`] and [`index_count`]. Also the
     /// [`auxiliary`] rows.
-    Facet = 4,
+    IndexTerm = 4,
 }
 
 impl Table {
     /// Every table, in order.
-    pub const ALL: [Self; 5] = [Self::Task, Self::State, Self::Due, Self::History, Self::Facet];
+    pub const ALL: [Self; 5] = [Self::Task, Self::State, Self::Due, Self::History, Self::IndexTerm];
 
     /// The name it is stored under.
     pub fn name(self) -> &'static str {
@@ -37,7 +37,7 @@ impl Table {
             Self::State => "state",
             Self::Due => "due",
             Self::History => "history",
-            Self::Facet => "facet",
+            Self::IndexTerm => "facet",
         }
     }
 }
@@ -112,27 +112,27 @@ pub fn due_from(group: GroupId, at_ms: u64) -> [u8; 26] {
     due(group, at_ms, TaskKey([0; 16]))
 }
 
-/// The kind of a facet, which is stored, and its value.
-fn facet_parts(facet: Facet) -> (u8, u64) {
-    match facet {
-        Facet::Label(hash) => (1, hash),
-        Facet::Target(start) => (2, start),
-        Facet::Failed => (3, 0),
-        Facet::FailedAt(at_ms) => (4, at_ms),
-        Facet::Paused => (5, 0),
+/// The kind of an index term, which is stored, and its value.
+fn index_term_parts(index_term: IndexTerm) -> (u8, u64) {
+    match index_term {
+        IndexTerm::Label(hash) => (1, hash),
+        IndexTerm::Target(start) => (2, start),
+        IndexTerm::Failed => (3, 0),
+        IndexTerm::FailedAt(at_ms) => (4, at_ms),
+        IndexTerm::Paused => (5, 0),
         // 6 is that of the ids.
-        Facet::Pending(namespace) => (7, namespace),
-        Facet::Running => (8, 0),
-        Facet::Retrying => (9, 0),
-        Facet::Jobs(number) => (10, number),
-        Facet::Calendar(hash) => (11, hash),
+        IndexTerm::Pending(namespace) => (7, namespace),
+        IndexTerm::Running => (8, 0),
+        IndexTerm::Retrying => (9, 0),
+        IndexTerm::Jobs(number) => (10, number),
+        IndexTerm::Calendar(hash) => (11, hash),
     }
 }
 
-/// Stands for the kind of a facet in the rows of the ids.
+/// Stands for the kind of an index term in the rows of the ids.
 const IDS: u8 = 6;
 
-/// Key of a task's id: `group u16 | 6`, and then its text in the order of lists (`core::facet::id_text`).
+/// Key of a task's id: `group u16 | 6`, and then its text in the order of lists (`core::secondary_index::id_text`).
 pub fn id(group: GroupId, id: &TaskId) -> Vec<u8> {
     // An id of another namespace is written as its text already.
     let slash: &[u8] = if id.other_namespace().is_some() { b"" } else { b"/" };
@@ -151,9 +151,9 @@ pub fn parse_id(bytes: &[u8]) -> Option<(&[u8], TaskKey)> {
     Some((text, TaskKey::of(text.strip_prefix(b"/").unwrap_or(text))))
 }
 
-/// The start of all keys of a group's tasks with this facet: `group u16 | kind u8 | value u64`.
-pub fn facet_start(group: GroupId, facet: Facet) -> [u8; 11] {
-    let (kind, value) = facet_parts(facet);
+/// The start of all keys of a group's tasks with this index term: `group u16 | kind u8 | value u64`.
+pub fn index_term_start(group: GroupId, index_term: IndexTerm) -> [u8; 11] {
+    let (kind, value) = index_term_parts(index_term);
     let mut bytes = [0; 11];
     bytes[..2].copy_from_slice(&group.0.to_be_bytes());
     bytes[2] = kind;
@@ -161,42 +161,42 @@ pub fn facet_start(group: GroupId, facet: Facet) -> [u8; 11] {
     bytes
 }
 
-/// Key of a task with this facet: the start, and then the key of its state. So a facet's tasks are in the order of the states.
+/// Key of a task with this index term: the start, and then the key of its state. So an index term's tasks are in the order of the states.
 /// Failed fires are in the order of their instants, and then of the tasks' keys, as due times are.
-pub fn facet(group: GroupId, facet: Facet, of: TaskKey) -> Vec<u8> {
-    let start = facet_start(group, facet);
-    match facet {
-        Facet::FailedAt(_) => join([&start, &of.0]),
-        Facet::Label(_)
-        | Facet::Target(_)
-        | Facet::Failed
-        | Facet::Paused
-        | Facet::Pending(_)
-        | Facet::Jobs(_)
-        | Facet::Calendar(_)
-        | Facet::Running
-        | Facet::Retrying => join([&start, &task(of)]),
+pub fn index_term(group: GroupId, index_term: IndexTerm, of: TaskKey) -> Vec<u8> {
+    let start = index_term_start(group, index_term);
+    match index_term {
+        IndexTerm::FailedAt(_) => join([&start, &of.0]),
+        IndexTerm::Label(_)
+        | IndexTerm::Target(_)
+        | IndexTerm::Failed
+        | IndexTerm::Paused
+        | IndexTerm::Pending(_)
+        | IndexTerm::Jobs(_)
+        | IndexTerm::Calendar(_)
+        | IndexTerm::Running
+        | IndexTerm::Retrying => join([&start, &task(of)]),
     }
 }
 
-/// Key of the number of tasks with this facet: `group u16 | 0 | kind u8 | value u64`.
-pub fn facet_count(group: GroupId, facet: Facet) -> [u8; 12] {
-    let start = facet_start(group, facet);
+/// Key of the number of tasks with this index term: `group u16 | 0 | kind u8 | value u64`.
+pub fn index_count(group: GroupId, index_term: IndexTerm) -> [u8; 12] {
+    let start = index_term_start(group, index_term);
     let mut bytes = [0; 12];
     bytes[..2].copy_from_slice(&start[..2]);
     bytes[3..].copy_from_slice(&start[2..]);
     bytes
 }
 
-/// Whether a key of the table of facets is one of [`facet_count`].
-pub(crate) fn is_facet_count(bytes: &[u8]) -> bool {
+/// Whether a key of the secondary index is one of [`index_count`].
+pub(crate) fn is_index_count(bytes: &[u8]) -> bool {
     bytes.get(2) == Some(&0)
 }
 
-/// Whether a key of the table of facets belongs to a target.
+/// Whether a key of the secondary index belongs to a target.
 pub(crate) fn is_of_target(bytes: &[u8]) -> bool {
-    let kind = bytes.get(2 + usize::from(is_facet_count(bytes)));
-    kind == Some(&facet_parts(Facet::Target(0)).0)
+    let kind = bytes.get(2 + usize::from(is_index_count(bytes)));
+    kind == Some(&index_term_parts(IndexTerm::Target(0)).0)
 }
 
 /// Decodes a key of a failed fire: its instant and its task. `None` if it has another length.
@@ -205,7 +205,7 @@ pub(crate) fn parse_failed_at(bytes: &[u8]) -> Option<(u64, TaskKey)> {
     Some((at_ms, TaskKey(bytes.get(11..)?.try_into().ok()?)))
 }
 
-/// Added to the kind of an auxiliary row, so that it is above the kinds of facets.
+/// Added to the kind of an auxiliary row, so that it is above the kinds of index terms.
 const AUXILIARY: u8 = 0x80;
 
 /// The start of the keys of a group's auxiliary rows of one kind: `group u16 | 0x80 + kind`.
@@ -224,7 +224,7 @@ pub fn auxiliary(group: GroupId, key: &AuxKey) -> Vec<u8> {
     join([&auxiliary_start(group, key.kind), &key.order, &key.home.0])
 }
 
-/// Whether a key of the table of facets is one of [`auxiliary`].
+/// Whether a key of the secondary index is one of [`auxiliary`].
 pub fn is_auxiliary(bytes: &[u8]) -> bool {
     bytes.get(2).is_some_and(|kind| *kind >= AUXILIARY)
 }
@@ -335,29 +335,29 @@ mod tests {
             assert_eq!(parse_due_entry(&due_entry(entry)), Some(entry));
         }
         assert_eq!(parse_due_entry(&[9; 17]), None);
-        let facets = [
-            Facet::Label(258),
-            Facet::Target(258),
-            Facet::Failed,
-            Facet::FailedAt(258),
-            Facet::Paused,
+        let index_terms = [
+            IndexTerm::Label(258),
+            IndexTerm::Target(258),
+            IndexTerm::Failed,
+            IndexTerm::FailedAt(258),
+            IndexTerm::Paused,
         ];
-        for (facet_of, kind, value) in facets
+        for (index_term_of, kind, value) in index_terms
             .into_iter()
             .zip(1..)
-            .map(|(facet, kind)| (facet, kind, if matches!(kind, 3 | 5) { [0, 0] } else { [1, 2] }))
+            .map(|(index_term, kind)| (index_term, kind, if matches!(kind, 3 | 5) { [0, 0] } else { [1, 2] }))
         {
             let start = [&[0, 7, kind, 0, 0, 0, 0, 0, 0][..], &value].concat();
-            assert_eq!(facet_start(GroupId(7), facet_of)[..], start);
+            assert_eq!(index_term_start(GroupId(7), index_term_of)[..], start);
             let rest = if kind == 4 { key.0.to_vec() } else { task(key).to_vec() };
-            assert_eq!(facet(GroupId(7), facet_of, key), [&start[..], &rest].concat());
+            assert_eq!(index_term(GroupId(7), index_term_of, key), [&start[..], &rest].concat());
             assert_eq!(
-                facet_count(GroupId(7), facet_of)[..],
+                index_count(GroupId(7), index_term_of)[..],
                 [&[0, 7, 0][..], &start[2..]].concat()
             );
         }
         assert_eq!(
-            parse_failed_at(&facet(GroupId(7), Facet::FailedAt(258), key)),
+            parse_failed_at(&index_term(GroupId(7), IndexTerm::FailedAt(258), key)),
             Some((258, key))
         );
         let other = Namespace::parse("b").expect("a name");

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use parking_lot::Mutex;
 
 use xcron_core::apply::Changes;
-use xcron_core::secondary_index::{Facet, WITH_UNFINISHED_PERIOD, facets_of};
+use xcron_core::secondary_index::{IndexTerm, WITH_UNFINISHED_PERIOD, index_terms_of};
 use xcron_core::stored::decode_state;
 use xcron_types::id::TaskKey;
 
@@ -18,10 +18,14 @@ const NAMESPACES_MAX: usize = 256;
 #[derive(Debug, Default)]
 pub(super) struct RecentWork(Mutex<BTreeMap<String, VecDeque<TaskKey>>>);
 
-fn marks_unfinished_work(facet: Facet) -> bool {
+fn marks_unfinished_work(index_term: IndexTerm) -> bool {
     matches!(
-        facet,
-        Facet::Failed | Facet::Retrying | Facet::Running | Facet::Paused | Facet::Label(WITH_UNFINISHED_PERIOD)
+        index_term,
+        IndexTerm::Failed
+            | IndexTerm::Retrying
+            | IndexTerm::Running
+            | IndexTerm::Paused
+            | IndexTerm::Label(WITH_UNFINISHED_PERIOD)
     )
 }
 
@@ -29,9 +33,9 @@ impl RecentWork {
     /// Takes in a batch's changes, which must still have their state rows. Plain creates and deliveries decode nothing.
     pub(super) fn note(&self, changes: &Changes) {
         let relevant = changes
-            .facets
+            .index_terms
             .iter()
-            .filter(|change| marks_unfinished_work(change.facet));
+            .filter(|change| marks_unfinished_work(change.index_term));
         let changed: BTreeSet<TaskKey> = relevant.map(|change| change.key).collect();
         if changed.is_empty() {
             return;
@@ -40,9 +44,9 @@ impl RecentWork {
         for (key, row) in &changes.states {
             if changed.contains(key)
                 && let Some(Ok(state)) = row.as_deref().map(decode_state)
-                && let Some(id) = &state.extract.id
+                && let Some(id) = &state.definition_summary.id
             {
-                self.update(id.namespace(), *key, facets_of(&state).any(marks_unfinished_work));
+                self.update(id.namespace(), *key, index_terms_of(&state).any(marks_unfinished_work));
             }
         }
     }

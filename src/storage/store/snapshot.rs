@@ -269,7 +269,7 @@ impl Chunk {
 pub(super) fn range(groups: GroupCount, group: GroupId, table: Table) -> (Vec<u8>, Vec<u8>) {
     let range = match table {
         Table::Task | Table::State | Table::History => groups.shards_of(group),
-        Table::Due | Table::Facet => group.0..group.0 + 1,
+        Table::Due | Table::IndexTerm => group.0..group.0 + 1,
     };
     (key::shard(range.start).to_vec(), key::shard(range.end).to_vec())
 }

@@ -11,11 +11,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::store::facet_counts::FacetCount;
+use crate::store::index_counts::IndexCount;
 use crate::store::key::{self, Table};
 use crate::store::kv::{KvError, ReadKv};
 use xcron_core::apply::{GroupState, digest_of_row, timers_of};
-use xcron_core::secondary_index::{Facet, facets_of, listed_id};
+use xcron_core::secondary_index::{IndexTerm, index_terms_of, listed_id};
 use xcron_core::stored;
 use xcron_core::task::{Life, TaskState};
 use xcron_core::verify::Digest;
@@ -39,7 +39,7 @@ pub(super) struct RowCheck {
     unreadable: Option<Table>,
     digest: u64,
     /// For each callback target seen so far, whether the store has stopped indexing its tasks.
-    unindexed_cache: BTreeMap<Facet, bool>,
+    unindexed_cache: BTreeMap<IndexTerm, bool>,
 }
 
 fn add(sum: &mut u64, part: u64) {
@@ -53,31 +53,37 @@ fn hash(key: &[u8], value: &[u8]) -> u64 {
 /// Returns the checksum of a row that counts tasks: the hash of its key, once for each task. Returns `None` if the row
 /// cannot be decoded.
 fn counter_checksum(key: &[u8], value: &[u8]) -> Option<u64> {
-    let count = FacetCount::decode(value)?;
+    let count = IndexCount::decode(value)?;
     // The store stops counting once very many tasks share a callback target, so that count is outdated.
     let counted_tasks = if count.is_common { 0 } else { count.tasks };
     Some(hash(key, &[]).wrapping_mul(counted_tasks))
 }
 
-/// Whether the store has an index row for each task with this facet.
-fn is_indexed(facet: Facet) -> bool {
-    match facet {
-        Facet::Label(_)
-        | Facet::FailedAt(_)
-        | Facet::Paused
-        | Facet::Running
-        | Facet::Retrying
-        | Facet::Target(_)
-        | Facet::Failed => true,
-        Facet::Pending(_) | Facet::Jobs(_) | Facet::Calendar(_) => false,
+/// Whether the store has an index row for each task with this index term.
+fn is_indexed(index_term: IndexTerm) -> bool {
+    match index_term {
+        IndexTerm::Label(_)
+        | IndexTerm::FailedAt(_)
+        | IndexTerm::Paused
+        | IndexTerm::Running
+        | IndexTerm::Retrying
+        | IndexTerm::Target(_)
+        | IndexTerm::Failed => true,
+        IndexTerm::Pending(_) | IndexTerm::Jobs(_) | IndexTerm::Calendar(_) => false,
     }
 }
 
-/// Whether the store keeps a count of the tasks with this facet.
-fn is_counted(facet: Facet) -> bool {
-    match facet {
-        Facet::Target(_) | Facet::Failed | Facet::Pending(_) | Facet::Jobs(_) | Facet::Calendar(_) => true,
-        Facet::Label(_) | Facet::FailedAt(_) | Facet::Paused | Facet::Running | Facet::Retrying => false,
+/// Whether the store keeps a count of the tasks with this index term.
+fn is_counted(index_term: IndexTerm) -> bool {
+    match index_term {
+        IndexTerm::Target(_)
+        | IndexTerm::Failed
+        | IndexTerm::Pending(_)
+        | IndexTerm::Jobs(_)
+        | IndexTerm::Calendar(_) => true,
+        IndexTerm::Label(_) | IndexTerm::FailedAt(_) | IndexTerm::Paused | IndexTerm::Running | IndexTerm::Retrying => {
+            false
+        }
     }
 }
 
@@ -103,9 +109,9 @@ impl RowCheck {
     pub fn add_row(&mut self, view: &dyn ReadKv, table: Table, row_key: &[u8], value: &[u8]) -> Result<(), KvError> {
         self.add_to_digest(table, row_key, value);
 
-        // `Table::Facet` holds the secondary indexes, and also auxiliary rows such as stored responses. The group's
+        // `Table::IndexTerm` holds the secondary indexes, and also auxiliary rows such as stored responses. The group's
         // stored checksum covers those rows together with the task states, so they count towards `Table::State`.
-        let is_auxiliary = table == Table::Facet && key::is_auxiliary(row_key);
+        let is_auxiliary = table == Table::IndexTerm && key::is_auxiliary(row_key);
         if is_auxiliary {
             self.add_auxiliary_row_to_checksum(row_key, value);
             return Ok(());
@@ -123,7 +129,7 @@ impl RowCheck {
     /// Adds an auxiliary row to the checksum of the task states, because the group's stored checksum covers both.
     fn add_auxiliary_row_to_checksum(&mut self, row_key: &[u8], value: &[u8]) {
         let Some(parsed_key) = key::parse_auxiliary(row_key) else {
-            self.unreadable = Some(Table::Facet);
+            self.unreadable = Some(Table::IndexTerm);
             return;
         };
         let row_hash = parsed_key.digest(value);
@@ -133,7 +139,7 @@ impl RowCheck {
     fn add_to_digest(&mut self, table: Table, key: &[u8], value: &[u8]) {
         // Leave out the index of tasks by callback target. That index can differ between healthy replicas, depending on
         // how each has batched the log entries.
-        let is_target_index = table == Table::Facet && key::is_of_target(key);
+        let is_target_index = table == Table::IndexTerm && key::is_of_target(key);
         if !is_target_index {
             let row_hash = hash(key, value);
             add(&mut self.digest, hash(&row_hash.to_be_bytes(), &[table as u8]));
@@ -143,7 +149,7 @@ impl RowCheck {
     /// Returns a row's contribution to its table's checksum, or `None` if the row cannot be decoded.
     ///
     /// Each task state adds the rows that it predicts to the expected checksums. So only the predictable part of
-    /// another row is hashed: a definition's revision, a whole timer, and just the key of a history or index (`Facet`)
+    /// another row is hashed: a definition's revision, a whole timer, and just the key of a history or index (`IndexTerm`)
     /// row.
     fn check_row(&mut self, view: &dyn ReadKv, table: Table, key: &[u8], value: &[u8]) -> Result<Option<u64>, KvError> {
         Ok(match table {
@@ -152,8 +158,8 @@ impl RowCheck {
                 .map(|task| hash(key, &task.revision.to_be_bytes())),
             Table::State => self.add_state(view, key, value)?,
             Table::Due => Some(hash(key, value)),
-            Table::Facet if key::is_facet_count(key) => counter_checksum(key, value),
-            Table::History | Table::Facet => Some(hash(key, &[])),
+            Table::IndexTerm if key::is_index_count(key) => counter_checksum(key, value),
+            Table::History | Table::IndexTerm => Some(hash(key, &[])),
         })
     }
 
@@ -168,7 +174,7 @@ impl RowCheck {
                 return Ok(None);
             };
             self.expect_rows(key, &state);
-            self.expect_facets(view, key, &state)?;
+            self.expect_index_terms(view, key, &state)?;
         }
         Ok(Some(digest_of_row(key, value)))
     }
@@ -193,27 +199,27 @@ impl RowCheck {
         }
     }
 
-    /// Records the index rows and counters that a task must have, so that the check notices if one is missing. A facet
+    /// Records the index rows and counters that a task must have, so that the check notices if one is missing. An index term
     /// is a property by which tasks are listed or counted, such as a label.
-    fn expect_facets(&mut self, view: &dyn ReadKv, key: TaskKey, state: &TaskState) -> Result<(), KvError> {
+    fn expect_index_terms(&mut self, view: &dyn ReadKv, key: TaskKey, state: &TaskState) -> Result<(), KvError> {
         // The index of ids omits deleted tasks.
         if let Some(id) = listed_id(state) {
             self.expect_index_key(&key::id(self.group, id));
         }
 
-        let distinct_facets: BTreeSet<_> = facets_of(state).collect();
-        for facet in distinct_facets {
+        let distinct_index_terms: BTreeSet<_> = index_terms_of(state).collect();
+        for index_term in distinct_index_terms {
             // A callback target that very many tasks share is neither indexed nor counted.
-            if matches!(facet, Facet::Target(_)) && self.is_unindexed_target(view, facet)? {
+            if matches!(index_term, IndexTerm::Target(_)) && self.is_unindexed_target(view, index_term)? {
                 continue;
             }
 
-            if is_indexed(facet) {
-                self.expect_index_key(&key::facet(self.group, facet, key));
+            if is_indexed(index_term) {
+                self.expect_index_key(&key::index_term(self.group, index_term, key));
             }
-            if is_counted(facet) {
+            if is_counted(index_term) {
                 // A counter's checksum is the hash of its key times its count, so each task adds that hash once.
-                self.expect_index_key(&key::facet_count(self.group, facet));
+                self.expect_index_key(&key::index_count(self.group, index_term));
             }
         }
 
@@ -222,11 +228,11 @@ impl RowCheck {
 
     /// Records that the table of indexes must have a row with this key. The row's value is not part of the hash.
     fn expect_index_key(&mut self, key: &[u8]) {
-        self.expect(Table::Facet, key, &[]);
+        self.expect(Table::IndexTerm, key, &[]);
     }
 
     /// Whether so many tasks share a callback `target` that the store no longer indexes them. Caches the result.
-    fn is_unindexed_target(&mut self, view: &dyn ReadKv, target: Facet) -> Result<bool, KvError> {
+    fn is_unindexed_target(&mut self, view: &dyn ReadKv, target: IndexTerm) -> Result<bool, KvError> {
         if let Some(cached) = self.unindexed_cache.get(&target) {
             return Ok(*cached);
         }
@@ -242,9 +248,9 @@ impl RowCheck {
 
     /// Reads whether the store has stopped indexing the tasks of a callback `target`. The row that counts those tasks
     /// has a flag for this, `is_common`.
-    fn read_unindexed_flag(&self, view: &dyn ReadKv, target: Facet) -> Result<bool, KvError> {
-        let encoded = view.get(Table::Facet, &key::facet_count(self.group, target))?;
-        let counter_row = encoded.and_then(|bytes| FacetCount::decode(&bytes));
+    fn read_unindexed_flag(&self, view: &dyn ReadKv, target: IndexTerm) -> Result<bool, KvError> {
+        let encoded = view.get(Table::IndexTerm, &key::index_count(self.group, target))?;
+        let counter_row = encoded.and_then(|bytes| IndexCount::decode(&bytes));
         Ok(counter_row.is_some_and(|row| row.is_common))
     }
 

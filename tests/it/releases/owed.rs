@@ -36,7 +36,8 @@ for_each_fixture! {
         the_channels_keep_their_secrets,
         the_pagers_alert_is_resolved_under_its_key,
     }
-    killed_node_of_6b0957a: from_killed_node("6b0957a/one-kill9") {
+    // The smoke tests open a killed node of every release.
+    smoke: from_killed_node("6b0957a/one-kill9") {
         the_tasks_are_the_same,
         the_open_failures_are_the_same,
         waiting_runs_arrive_by_themselves,

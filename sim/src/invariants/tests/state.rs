@@ -7,7 +7,7 @@ use xcron_core::task::{Life, TaskState, Verdict};
 use super::{Sample, cron, key, once, outcome, spec, waiting, wall};
 use crate::history::CallResult;
 use crate::invariants::{
-    due_index_matches_tasks, durable_creates, facets_match_tasks, full_accounting, low_water, one_owner,
+    due_index_matches_tasks, durable_creates, full_accounting, index_terms_match_tasks, low_water, one_owner,
     only_created_tasks, replicas_agree, run_count,
 };
 
@@ -87,24 +87,24 @@ fn a_due_below_the_mark_is_found() {
 }
 
 #[test]
-fn a_wrong_facet_is_found() {
-    let name = facets_match_tasks::NAME;
+fn a_wrong_index_term_is_found() {
+    let name = index_terms_match_tasks::NAME;
     Sample::shows("a row is missing", name, |run| {
-        run.nodes[1].groups[0].facets.pop_first();
+        run.nodes[1].groups[0].index_terms.pop_first();
     });
     Sample::shows("a row of a task that is gone", name, |run| {
-        run.nodes[0].groups[0].facets.insert((2, 7, key("gone")));
+        run.nodes[0].groups[0].index_terms.insert((2, 7, key("gone")));
     });
     Sample::shows("an id that is not found", name, |run| {
         run.nodes[0].groups[0].ids.pop_first();
     });
     Sample::shows("a wrong count", name, |run| {
-        run.nodes[0].groups[0].facet_counts.clear();
+        run.nodes[0].groups[0].index_counts.clear();
     });
     Sample::accepts("a target of many tasks", |run| {
         let view = &mut run.nodes[0].groups[0];
-        view.facets.retain(|(kind, ..)| *kind != 2);
-        view.facet_counts.values_mut().for_each(|count| count.1 = true);
+        view.index_terms.retain(|(kind, ..)| *kind != 2);
+        view.index_counts.values_mut().for_each(|count| count.1 = true);
     });
 }
 

@@ -19,7 +19,7 @@ use crate::router::selection::{is_in, namespace_keys_if_at_most};
 use xcron_core::apply::{TimerKind, View};
 use xcron_core::forecast::Forecast;
 use xcron_core::forecast::exact::CountedMinutes;
-use xcron_core::secondary_index::{self, Facet};
+use xcron_core::secondary_index::{self, IndexTerm};
 use xcron_core::task::TaskState;
 use xcron_schedule::steps;
 use xcron_storage::store::{GroupStore, StoreError};
@@ -100,8 +100,8 @@ fn read_keys(
     from: &Position,
 ) -> Result<(Vec<TaskKey>, Option<Position>), StoreError> {
     // Only the index of a target can be dropped, so these two always exist.
-    let read_index = |facet, row: &[u8]| {
-        let page = scan::tasks_with_facet(store, facet, row, PAGE_ROWS)?;
+    let read_index = |index_term, row: &[u8]| {
+        let page = scan::tasks_with_index_term(store, index_term, row, PAGE_ROWS)?;
         Ok::<_, StoreError>(page.map_or((Vec::new(), None), |page| (page.rows, page.next)))
     };
 
@@ -115,12 +115,12 @@ fn read_keys(
             Ok((Vec::new(), Some(Position::Recurring(scan::START))))
         }
         Position::Recurring(row) => {
-            let (keys, next) = read_index(Facet::Label(secondary_index::periodic()), row)?;
+            let (keys, next) = read_index(IndexTerm::Label(secondary_index::periodic()), row)?;
             let next = next.map_or(Position::Paused(scan::START), Position::Recurring);
             Ok((keys, Some(next)))
         }
         Position::Paused(row) => {
-            let (keys, next) = read_index(Facet::Paused, row)?;
+            let (keys, next) = read_index(IndexTerm::Paused, row)?;
             let next = next.map_or(Position::Due(span.from_ms, TaskKey([0; 16])), Position::Paused);
             Ok((keys, Some(next)))
         }

@@ -10,7 +10,7 @@ use crate::router::forecast::recurring::recurring_keys_if_few;
 use crate::router::refusal::Refusal;
 use xcron_core::apply::{DueEntry, TimerKind, View, timers_of};
 use xcron_core::forecast::Forecast;
-use xcron_core::secondary_index::Facet;
+use xcron_core::secondary_index::IndexTerm;
 use xcron_core::task::{Life, TaskState, Trigger};
 use xcron_storage::store::GroupStore;
 use xcron_types::id::TaskKey;
@@ -48,17 +48,17 @@ pub(super) async fn count(store: &GroupStore, from_ms: u64) -> Result<Forecast, 
         return count_among(store, from_ms, keys.into_iter().collect(), |_| true).await;
     }
 
-    let mut forecast = count_indexed(store, from_ms, Facet::Running, |_| true).await?;
+    let mut forecast = count_indexed(store, from_ms, IndexTerm::Running, |_| true).await?;
     // A task can be in both indexes, and must count once.
-    forecast.add(count_indexed(store, from_ms, Facet::Retrying, |state| !state.is_running()).await?);
+    forecast.add(count_indexed(store, from_ms, IndexTerm::Retrying, |state| !state.is_running()).await?);
     Ok(forecast)
 }
 
-/// Counts the runs of the held tasks with `facet`. If there are too many to read, the result is a lower bound.
+/// Counts the runs of the held tasks with `index_term`. If there are too many to read, the result is a lower bound.
 async fn count_indexed(
     store: &GroupStore,
     from_ms: u64,
-    facet: Facet,
+    index_term: IndexTerm,
     is_counted: fn(&TaskState) -> bool,
 ) -> Result<Forecast, Refusal> {
     let mut forecast = Forecast::default();
@@ -66,7 +66,7 @@ async fn count_indexed(
 
     for _ in 0..PAGES_MAX {
         // Read one extra row, at which the next page starts.
-        let Some(page) = store.with_facet_bounded(facet, &from, PAGE_SIZE + 1)? else {
+        let Some(page) = store.with_index_term_bounded(index_term, &from, PAGE_SIZE + 1)? else {
             break;
         };
         let keys = page.found.iter().take(PAGE_SIZE).map(|(_, key)| *key).collect();

@@ -10,7 +10,7 @@ use crate::router::refusal::Refusal;
 use crate::router::scan;
 use xcron_core::apply::{DueEntry, View, timers_of};
 use xcron_core::forecast::{DayCount, Forecast};
-use xcron_core::secondary_index::{self, Facet, id_text};
+use xcron_core::secondary_index::{self, IndexTerm, id_text};
 use xcron_core::task::{Life, TaskState};
 use xcron_storage::store::{GroupStore, Indexed};
 use xcron_types::id::{DEFAULT, TaskKey};
@@ -43,7 +43,13 @@ impl TaskTimers {
 
     /// Adds a task and its timers, if it is pending and in `namespace`.
     fn add_if_pending(&mut self, namespace: &str, key: TaskKey, state: &TaskState) {
-        if state.life == Life::Pending && state.extract.id.as_ref().is_none_or(|id| id.namespace() == namespace) {
+        if state.life == Life::Pending
+            && state
+                .definition_summary
+                .id
+                .as_ref()
+                .is_none_or(|id| id.namespace() == namespace)
+        {
             self.task_count += 1;
             for (at_ms, entry) in timers_of(state).into_iter().chain(stand_in_timer(state, self.from_ms)) {
                 self.timers.insert((at_ms, key), entry);
@@ -95,7 +101,7 @@ pub(in crate::router) async fn count_of(
     namespace: &str,
     from_ms: u64,
 ) -> Result<Forecast, Refusal> {
-    let pending_tasks = store.facet_count(Facet::pending(namespace))?.tasks;
+    let pending_tasks = store.index_count(IndexTerm::pending(namespace))?.tasks;
     if pending_tasks == 0 {
         return Ok(Forecast::default());
     }
@@ -242,8 +248,8 @@ fn shuffle(keys: &mut [TaskKey]) {
 }
 
 /// The secondary index of a namespace's tasks, which is stored as a label that they all have.
-fn namespace_index(namespace: &str) -> Facet {
-    Facet::Label(secondary_index::namespace(namespace))
+fn namespace_index(namespace: &str) -> IndexTerm {
+    IndexTerm::Label(secondary_index::namespace(namespace))
 }
 
 /// Returns up to `FORECAST_KEYS_MAX` keys of the namespace's tasks, and whether the list is complete. An incomplete
@@ -272,7 +278,7 @@ fn read_key_page(store: &GroupStore, namespace: &str, from: &[u8]) -> Result<Ind
     // Prefer the namespace's own index, because its hash order gives a less biased sample than the order of ids. The
     // default namespace has no such index.
     if let Some(name) = non_default_name
-        && let Some(page) = store.with_facet_bounded(namespace_index(name), from, ROWS_PER_PAGE)?
+        && let Some(page) = store.with_index_term_bounded(namespace_index(name), from, ROWS_PER_PAGE)?
     {
         return Ok(page);
     }

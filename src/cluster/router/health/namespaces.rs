@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::router::scan;
-use xcron_core::secondary_index::{Facet, id_text, retired_ledgers};
+use xcron_core::secondary_index::{IndexTerm, id_text, retired_ledgers};
 use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::id::{DEFAULT, TaskKey};
 
@@ -63,8 +63,8 @@ fn all_tasks(store: &GroupStore, namespace: &str, limit: usize) -> Result<Option
         return Ok(None);
     }
 
-    let retired = Facet::Label(retired_ledgers(Some(namespace)));
-    let retired = scan::tasks_with_facet(store, retired, &scan::START, limit)?;
+    let retired = IndexTerm::Label(retired_ledgers(Some(namespace)));
+    let retired = scan::tasks_with_index_term(store, retired, &scan::START, limit)?;
     let Some(retired) = retired.filter(|page| page.next.is_none()) else {
         return Ok(None);
     };
@@ -94,7 +94,7 @@ pub(super) fn namespaces_with_pending_tasks(
 ) -> Result<BTreeSet<String>, StoreError> {
     let mut with_tasks = BTreeSet::new();
     for name in list_namespaces(store, only_namespace, NAMESPACES_MAX)? {
-        if store.facet_count(Facet::pending(&name))?.tasks > 0 {
+        if store.index_count(IndexTerm::pending(&name))?.tasks > 0 {
             with_tasks.insert(name);
         }
     }

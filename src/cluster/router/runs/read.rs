@@ -7,7 +7,7 @@ use crate::router::scan::{self, ScanPage};
 use xcron_core::apply::View;
 use xcron_core::auxiliary::AuxKey;
 use xcron_core::features::runs::{HOUR_MS, HourCounts, ListUsage, RunRow, RunSummary, RunUsage, excerpt};
-use xcron_core::secondary_index::Facet;
+use xcron_core::secondary_index::IndexTerm;
 use xcron_core::target::Target;
 use xcron_core::task::{AttemptKey, FireKey, LiveFire, LongJob, Phase, Task, TaskState, Verdict};
 use xcron_storage::store::{GroupStore, StoreError, key};
@@ -60,10 +60,26 @@ pub(in crate::router) async fn runs(store: &GroupStore, request: &RunsOf) -> Res
             add_finished(store, request, wanted_verdict, rows_per_list, &mut page).await?;
         }
         RunKind::Running => {
-            add_in_progress(store, request, Facet::Running, page_size, rows_scanned_max, &mut page).await?;
+            add_in_progress(
+                store,
+                request,
+                IndexTerm::Running,
+                page_size,
+                rows_scanned_max,
+                &mut page,
+            )
+            .await?;
         }
         RunKind::Retrying => {
-            add_in_progress(store, request, Facet::Retrying, page_size, rows_scanned_max, &mut page).await?;
+            add_in_progress(
+                store,
+                request,
+                IndexTerm::Retrying,
+                page_size,
+                rows_scanned_max,
+                &mut page,
+            )
+            .await?;
         }
     }
 
@@ -198,7 +214,7 @@ impl StoredRunList {
 async fn add_in_progress(
     store: &GroupStore,
     request: &RunsOf,
-    index: Facet,
+    index: IndexTerm,
     runs_max: usize,
     tasks_max: usize,
     page: &mut FoundRuns,
@@ -229,7 +245,7 @@ async fn add_in_progress(
 fn tasks_to_read(
     store: &GroupStore,
     request: &RunsOf,
-    index: Facet,
+    index: IndexTerm,
     tasks_max: usize,
 ) -> Result<ScanPage<TaskKey>, StoreError> {
     if let Some(task) = &request.selection.task {
@@ -241,7 +257,7 @@ fn tasks_to_read(
 
     // The request's cursor points at a run, and begins with the key of that run's task.
     let first_task_key = task_part_of(&request.from);
-    let tasks = scan::tasks_with_facet(store, index, first_task_key, tasks_max)?;
+    let tasks = scan::tasks_with_index_term(store, index, first_task_key, tasks_max)?;
     // `None` means that the store keeps no such index, which is never so for these two.
     Ok(tasks.unwrap_or(ScanPage {
         rows: Vec::new(),
@@ -269,7 +285,7 @@ fn runs_in_progress(
 ) -> Result<Vec<ListedRun>, StoreError> {
     let selection = &request.selection;
     // The state has a copy of the task's id and labels, so filtering needs no read of the definition.
-    let definition_copy = &state.extract;
+    let definition_copy = &state.definition_summary;
     let id = definition_copy.id.as_ref();
     if !id.is_some_and(|id| selection.includes(id, &definition_copy.labels, state.target)) {
         return Ok(Vec::new());

@@ -24,8 +24,8 @@ fn namespace(name: &str) -> Namespace {
     Namespace::parse(name).expect("a name")
 }
 
-fn labelled() -> Facet {
-    Facet::Label(label("env", "prod"))
+fn labelled() -> IndexTerm {
+    IndexTerm::Label(label("env", "prod"))
 }
 
 fn task_id(name: &str, number: u64) -> TaskId {
@@ -71,7 +71,7 @@ async fn fail(group: &Group, key: TaskKey, number: u64) {
         skipped: Skipped::default(),
         next_due_ms: None,
     };
-    let settle = Settle {
+    let settle = RecordAttempt {
         took_ms: None,
         of,
         attempt: 1,
@@ -81,7 +81,7 @@ async fn fail(group: &Group, key: TaskKey, number: u64) {
         at_ms: 1 + number,
         expire_ms: 1 << 42,
     };
-    assert_eq!(group.propose(&Op::Settle(settle)).await, Ok(Reply::Done));
+    assert_eq!(group.propose(&Op::RecordAttempt(settle)).await, Ok(Reply::Done));
 }
 
 /// One group on node 1, and a router on a node without a replica.
@@ -92,11 +92,11 @@ async fn two() -> (Cluster, Router, Arc<Hints>) {
     (cluster, router, hints)
 }
 
-fn page_of(name: &str, facet: Option<Facet>) -> TaskPageQuery {
+fn page_of(name: &str, index_term: Option<IndexTerm>) -> TaskPageQuery {
     TaskPageQuery {
         group: GROUP,
         namespace: name.to_owned(),
-        facet,
+        index_term,
         from: Vec::new(),
         is_linearizable: false,
     }
@@ -131,15 +131,15 @@ async fn a_small_namespace_reads_no_row_of_another() {
         let (store, kv) = counted_store(&cluster);
         kv.rows_read.store(0, Ordering::SeqCst);
         for name in ["default", "small"] {
-            let target = Facet::target(Target::default());
-            for (facet, count) in [
+            let target = IndexTerm::target(Target::default());
+            for (index_term, count) in [
                 (None, 6),
                 (Some(labelled()), 3),
-                (Some(Facet::Failed), 2),
+                (Some(IndexTerm::Failed), 2),
                 (Some(target), 6),
             ] {
-                let rows = page_of(name, facet).read(&store).await.expect("readable");
-                assert_eq!((rows.tasks.len(), rows.next), (count, None), "{name} {facet:?}");
+                let rows = page_of(name, index_term).read(&store).await.expect("readable");
+                assert_eq!((rows.tasks.len(), rows.next), (count, None), "{name} {index_term:?}");
             }
             for (timeline, count) in [(Timeline::Dues, 4), (Timeline::Failures, 2)] {
                 let found = places_of(name, timeline).read(&store).await.expect("readable");
@@ -167,11 +167,16 @@ async fn up_to_its_bound_a_namespace_has_no_empty_page_behind_another() {
     );
 }
 
-async fn all_stored(router: &dyn Tasks, name: &str, facet: Option<Facet>, consistency: Consistency) -> Vec<TaskView> {
+async fn all_stored(
+    router: &dyn Tasks,
+    name: &str,
+    index_term: Option<IndexTerm>,
+    consistency: Consistency,
+) -> Vec<TaskView> {
     let (mut all, mut next) = (Vec::new(), Some(Cursor::default()));
     while let Some(from) = next {
         let page = router
-            .page_of(&namespace(name), facet, from, consistency)
+            .page_of(&namespace(name), index_term, from, consistency)
             .await
             .expect("it answers");
         all.extend(page.tasks);
@@ -234,13 +239,13 @@ mod long {
                 ids.sort_by_cached_key(|id| key::task(id.key()));
                 ids
             };
-            for (facet, consistency, wanted) in [
+            for (index_term, consistency, wanted) in [
                 (None, Consistency::Linearizable, those(|_| true)),
                 (Some(labelled()), Consistency::Stale, those(|number| number % 2 == 0)),
             ] {
                 assert!(
-                    ids(all_stored(&router, name, facet, consistency).await) == by_row(wanted),
-                    "{name} {facet:?}"
+                    ids(all_stored(&router, name, index_term, consistency).await) == by_row(wanted),
+                    "{name} {index_term:?}"
                 );
             }
             assert!(
@@ -260,7 +265,7 @@ fn the_calls_for_one_namespace_are_frozen() {
     let page = reads::ListNamespaceTasks(TaskPageQuery {
         from: b"r".to_vec(),
         is_linearizable: true,
-        ..page_of("a", Some(Facet::Label(7)))
+        ..page_of("a", Some(IndexTerm::Label(7)))
     });
     let places = reads::ListNamespaceTimeline(TimelineQuery {
         before_ms: 9,

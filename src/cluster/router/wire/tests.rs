@@ -7,7 +7,7 @@ use crate::router::rpc::GroupRequest;
 use proptest::prelude::*;
 use xcron_core::forecast::Forecast;
 use xcron_core::intent::Request;
-use xcron_core::secondary_index::Facet;
+use xcron_core::secondary_index::IndexTerm;
 use xcron_types::id::{GroupId, TaskId, TaskKey};
 
 use super::*;
@@ -97,7 +97,7 @@ fn calls_are_frozen_and_decode() {
         (ReadStaleTask(id()).encode(), "0102 03612d31".to_owned()),
         (ReadPage(GroupId(3), b"r".to_vec()).encode(), "0103 03 0172".to_owned()),
         (
-            FindByFacet(GroupId(3), Facet::Label(7), b"r".to_vec()).encode(),
+            FindByIndexTerm(GroupId(3), IndexTerm::Label(7), b"r".to_vec()).encode(),
             "010b 03 0007 0172".to_owned(),
         ),
         (

@@ -389,6 +389,6 @@ fn a_due_time_that_waits_for_an_earlier_fire_has_no_entry_and_a_manual_fire_has_
     let mut state = model.state_of("a");
     let instants = |state: &TaskState| timers_of(state).into_keys().collect::<Vec<_>>();
     assert_eq!(instants(&state), [60, 200, 900]);
-    state.extract.is_queued = true;
+    state.definition_summary.is_queued = true;
     assert_eq!(instants(&state), [60, 900]);
 }

@@ -8,7 +8,7 @@ use xcron_types::limits::{HISTORY_MS, HISTORY_PAGE_OUTCOMES};
 fn deliver(n: u64, at_ms: u64) -> Op<'static> {
     let due_ms = 100 + n * 1_000;
     let delivered = settled(at("a", 1, due_ms, Some(due_ms + 1_000)), 1, AttemptResult::Delivered);
-    Op::Settle(Settle {
+    Op::RecordAttempt(RecordAttempt {
         took_ms: Some(7),
         at_ms,
         ..delivered

@@ -75,7 +75,7 @@ fn op((kind, id, x, y, attempt, result, generation): Step) -> Op<'static> {
             stamp,
         }),
         10..13 => replay(kind, of, passed, stamp),
-        _ => Op::Settle(Settle {
+        _ => Op::RecordAttempt(RecordAttempt {
             took_ms: Some(y),
             reason: Reason::Http(500),
             is_sent: x % 2 == 0,
@@ -137,7 +137,7 @@ proptest! {
         }
         prop_assert_eq!(&*batched.states.borrow(), &*single.states.borrow());
         prop_assert_eq!(&*batched.dues.borrow(), &*single.dues.borrow());
-        prop_assert_eq!(&*batched.facets.borrow(), &*single.facets.borrow());
+        prop_assert_eq!(&*batched.index_terms.borrow(), &*single.index_terms.borrow());
         prop_assert_eq!(&*batched.pages.borrow(), &*single.pages.borrow());
         prop_assert_eq!(&*batched.group.borrow(), &*single.group.borrow());
     }

@@ -142,11 +142,11 @@ fn the_newest_failed_fires_are_kept_and_a_delete_drops_them() {
     let model = led_with_task();
     for number in 1..=FAILED_KEPT as u64 + 3 {
         let of = at("a", 1, 100 * number, Some(100 * number + 100));
-        let failed = Settle {
+        let failed = RecordAttempt {
             at_ms: 100 * number,
             ..settled(of, 1, AttemptResult::Failed)
         };
-        assert_eq!(model.one(Op::Settle(failed)), Reply::Done);
+        assert_eq!(model.one(Op::RecordAttempt(failed)), Reply::Done);
     }
     let state = model.state_of("a");
     assert_eq!(
@@ -157,5 +157,5 @@ fn the_newest_failed_fires_are_kept_and_a_delete_drops_them() {
     assert_eq!(model.one(delete("a", 1, 9_000, 9_500)), Reply::Done);
     assert_eq!(model.state_of("a").failures.recent(), []);
     model.check();
-    assert!(model.facets.borrow().is_empty());
+    assert!(model.index_terms.borrow().is_empty());
 }

@@ -4,7 +4,7 @@ use super::*;
 use crate::reason::NoAnswer;
 
 fn unsent(of: FireRef, attempt: u16, result: AttemptResult) -> Op<'static> {
-    Op::Settle(Settle {
+    Op::RecordAttempt(RecordAttempt {
         took_ms: None,
         is_sent: false,
         reason: Reason::None(NoAnswer::Refused),
@@ -71,7 +71,7 @@ fn at_the_limit_of_waiting_fires_a_failed_due_is_not_retried() {
         assert_eq!(model.one(retry), Reply::Done);
     }
     let before = model.state_of("a").live;
-    let skipped = Op::Settle(Settle {
+    let skipped = Op::RecordAttempt(RecordAttempt {
         took_ms: None,
         reason: Reason::Overlap,
         is_sent: false,
@@ -134,7 +134,7 @@ fn a_cancelled_fire_does_not_deny_the_request_that_was_in_flight() {
     assert_eq!(cancelled(&model), (0, false, 0));
     let late = |is_sent| {
         let mut late = settle(first("a", 1), 1, AttemptResult::Delivered);
-        if let Op::Settle(late) = &mut late {
+        if let Op::RecordAttempt(late) = &mut late {
             (late.is_sent, late.took_ms) = (is_sent, Some(40));
         }
         late

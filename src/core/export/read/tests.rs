@@ -9,7 +9,7 @@ use crate::apply::{Batch, GroupState, View};
 use crate::due::{Rules, due_attempts};
 use crate::export::text;
 use crate::intent::{Rejection, Request, When, rehearse_over};
-use crate::op::{AttemptResult, FireRef, Op, Settle};
+use crate::op::{AttemptResult, FireRef, Op, RecordAttempt};
 use crate::reason::Reason;
 use crate::task::{Task, TaskState, TaskView, Trigger};
 use xcron_types::id::TaskKey;
@@ -38,7 +38,7 @@ impl View for Alone {
 }
 
 fn write(id: TaskId, stored: Option<TaskView>, intent: Intent, now_ms: u64) -> Result<Alone, Rejection> {
-    let answered = stored.iter().flat_map(|view| &view.state.answered);
+    let answered = stored.iter().flat_map(|view| &view.state.idempotency_records);
     let request = Request {
         id,
         key: answered.map(|done| done.request).max().unwrap_or(0) + 1,
@@ -74,7 +74,7 @@ impl Alone {
         let at_ms = state.next_start_ms().filter(|at_ms| *at_ms <= until_ms)?;
         let due = due_attempts(state, &Rules::of(task).expect("valid"), 0, at_ms).attempts;
         let due = due.into_iter().find(|due| due.fire.trigger == Trigger::Schedule)?;
-        let settle = Settle {
+        let settle = RecordAttempt {
             of: FireRef {
                 key: task.id.key(),
                 generation: 0,
@@ -97,7 +97,7 @@ impl Alone {
             ..GroupState::default()
         };
         let mut batch = Batch::new(self, group);
-        let Ok(_) = batch.apply(&Op::Settle(settle));
+        let Ok(_) = batch.apply(&Op::RecordAttempt(settle));
         let row = batch.finish().1.states.into_iter().find_map(|(_, row)| row);
         self.0.state = stored::decode_state(&row.expect("it has changed")).expect("valid");
         Some(at_ms)

@@ -409,7 +409,7 @@ fn lateness_ms(state: &TaskState, fire: FireKey, at_ms: u64, created_ms: u64) ->
         return None;
     }
 
-    let earlier_writes = state.answered.iter().filter(|write| write.at_ms <= at_ms);
+    let earlier_writes = state.idempotency_records.iter().filter(|write| write.at_ms <= at_ms);
     let written_ms = earlier_writes.map(|write| write.at_ms).fold(created_ms, u64::max);
     let expected_ms = state.start_ms(fire).max(written_ms);
     Some(at_ms.saturating_sub(expected_ms))

@@ -4,15 +4,11 @@ mod stored;
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
-
-use self::stored::{StoredConditions, StoredRule};
 use xcron_types::alerts::ChannelKind;
 use xcron_types::id::DEFAULT;
 
 /// An alert rule of the directory.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "StoredRule", into = "StoredRule")]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Rule {
     /// The rule matches only tasks that have all of these labels.
     pub labels: BTreeMap<String, String>,
@@ -36,8 +32,7 @@ pub struct Rule {
 }
 
 /// The conditions on which a rule alerts.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "StoredConditions", into = "StoredConditions")]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Conditions {
     /// Alert on a failed run once the task has this many consecutive failures (at least 1). `None` disables these
     /// alerts.

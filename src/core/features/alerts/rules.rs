@@ -119,8 +119,11 @@ impl GroupRule {
     }
 
     pub fn matches(&self, key: TaskKey, state: &TaskState) -> bool {
-        state.extract.id.as_ref().map(TaskId::namespace) == Some(&self.namespace)
-            && self.labels.iter().all(|label| state.extract.labels.contains(label))
+        state.definition_summary.id.as_ref().map(TaskId::namespace) == Some(&self.namespace)
+            && self
+                .labels
+                .iter()
+                .all(|label| state.definition_summary.labels.contains(label))
             && (self.tasks.is_empty() || self.tasks.binary_search(&key).is_ok())
     }
 

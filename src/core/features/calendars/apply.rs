@@ -171,8 +171,8 @@ impl<V: View> Batch<'_, V> {
     /// Whether the calendar still has the version that the leader saw, and is available to the task.
     fn can_use_calendar(&mut self, key: TaskKey, seen: SeenCalendar) -> Result<bool, V::Error> {
         let state = self.load_state(key)?;
-        let is_in_use =
-            state.is_some_and(|state| state.life != Life::Deleted && state.extract.calendar == Some(seen.id));
+        let is_in_use = state
+            .is_some_and(|state| state.life != Life::Deleted && state.definition_summary.calendar == Some(seen.id));
 
         // A deleted calendar remains available only to the tasks that already use it.
         let copy = self.calendar_if_unchanged(seen)?;
@@ -193,7 +193,7 @@ fn set_initial_state(state: &mut TaskState, initial: InitialState, at_ms: u64) {
 /// task does not use the calendar that the leader has `seen`.
 fn record_calendar_version(state: &mut TaskState, seen: Option<SeenCalendar>) {
     state.calendar_ms = match seen {
-        Some(seen) if state.extract.calendar == Some(seen.id) => seen.since_ms,
+        Some(seen) if state.definition_summary.calendar == Some(seen.id) => seen.since_ms,
         _ => 0,
     };
 }

@@ -257,7 +257,7 @@ fn a_task_and_its_state_are_frozen() {
             "callback":{"url":"http://h/{{due}}","template":true}}"#,
     );
     let mut state = view(task.clone(), 7).state;
-    state.extract = crate::stored::extract_of(&encode_task(&task));
+    state.definition_summary = crate::stored::definition_summary_of(&encode_task(&task));
     state.calendar_ms = 8;
     state.templated.note_success(Some(6));
     state.pin_template_inputs(FireKey::scheduled(7), 1);

@@ -9,7 +9,7 @@ use crate::due::{DueAttempt, Rules, due_attempts};
 use crate::form::read;
 use crate::intent::{Condition, Decision, Intent, Moment, Rejection, Request, Undecided, When};
 use crate::op::tracking::TrackingOp;
-use crate::op::{AttemptResult, FireRef, Op, Reply, Settle};
+use crate::op::{AttemptResult, FireRef, Op, RecordAttempt, Reply};
 use crate::reason::Reason;
 use crate::task::{Definition, Task};
 use crate::{drift, stored};
@@ -116,7 +116,7 @@ impl Chain {
     }
 
     fn settle(&mut self, attempt: DueAttempt, revision: u32, result: AttemptResult) -> Reply {
-        let settle = Settle {
+        let settle = RecordAttempt {
             of: FireRef {
                 key: self.id.key(),
                 generation: 0,

@@ -14,7 +14,7 @@ use crate::features::jobs::{
 };
 use crate::history::ApplyRule;
 use crate::op::job::{Ending, JobOp, JobTicket, OverdueJob};
-use crate::op::{AttemptResult, Reply, Settle, Stamp};
+use crate::op::{AttemptResult, RecordAttempt, Reply, Stamp};
 use crate::reason::Reason;
 use crate::task::tracking::Execution;
 use crate::task::{
@@ -76,7 +76,7 @@ impl<V: View> Batch<'_, V> {
     /// if a former leader made the attempt.
     fn accept_job(
         &mut self,
-        attempt: &Settle,
+        attempt: &RecordAttempt,
         response: Option<&Captured>,
         time_limits: JobTerms,
     ) -> Result<Reply, V::Error> {
@@ -96,7 +96,7 @@ impl<V: View> Batch<'_, V> {
     }
 
     /// Records the result of an attempt whose job was already accepted. `standing` is that job's current state.
-    pub(crate) fn settle_job(&mut self, attempt: &Settle, standing: JobStanding) -> Result<Reply, V::Error> {
+    pub(crate) fn settle_job(&mut self, attempt: &RecordAttempt, standing: JobStanding) -> Result<Reply, V::Error> {
         let recorded_by = (self.group.leader.unwrap_or_default(), self.log_index);
         let (loaded, metrics) = self.load_task(attempt.of.key)?;
         Ok(record_attempt_of_accepted_job(
@@ -349,7 +349,7 @@ fn stop_resumed_workers(state: &mut TaskState, fires: &[FireKey], at_ms: u64) {
 /// end the job.
 fn record_attempt_of_accepted_job(
     loaded: &mut LoadedTask,
-    attempt: &Settle,
+    attempt: &RecordAttempt,
     standing: JobStanding,
     recorded_by: (NodeId, u64),
     metrics: &mut Tally,
@@ -376,7 +376,7 @@ fn record_attempt_of_accepted_job(
 }
 
 /// Ends the task if the response to `attempt` asks for that. The attempt's own job keeps running.
-fn end_task_if_receiver_asks(state: &mut TaskState, attempt: &Settle, metrics: &mut Tally) {
+fn end_task_if_receiver_asks(state: &mut TaskState, attempt: &RecordAttempt, metrics: &mut Tally) {
     let attempted_run = &attempt.of;
     let is_task_active = state.life == Life::Pending;
 
@@ -388,14 +388,14 @@ fn end_task_if_receiver_asks(state: &mut TaskState, attempt: &Settle, metrics: &
 }
 
 /// Whether `attempt` got a successful response other than HTTP 202, which would only say that the work has started.
-fn says_work_is_done(attempt: &Settle) -> bool {
+fn says_work_is_done(attempt: &RecordAttempt) -> bool {
     // `DeliveredLast` is a success that also ends the task.
     let is_success = matches!(attempt.result, AttemptResult::Delivered | AttemptResult::DeliveredLast);
     is_success && attempt.reason != Reason::Http(ACCEPTED)
 }
 
 /// Ends a running job as succeeded, because the response to `attempt` says that its work is done.
-fn end_job_with_response(loaded: &mut LoadedTask, attempt: &Settle, total_attempts: u16, metrics: &mut Tally) {
+fn end_job_with_response(loaded: &mut LoadedTask, attempt: &RecordAttempt, total_attempts: u16, metrics: &mut Tally) {
     let attempted_run = &attempt.of;
     let without_rerun = Ending {
         attempts: total_attempts,
@@ -413,7 +413,7 @@ fn end_job_with_response(loaded: &mut LoadedTask, attempt: &Settle, total_attemp
 }
 
 /// Raises the attempt count of an unfinished run so that it includes `attempt`, and returns the new count.
-fn raise_attempt_count(state: &mut TaskState, attempt: &Settle) -> u16 {
+fn raise_attempt_count(state: &mut TaskState, attempt: &RecordAttempt) -> u16 {
     let attempted_run = &attempt.of;
     let attempt_number = attempt.attempt;
     let Some(run) = unfinished_run_mut(state, attempted_run.fire) else {

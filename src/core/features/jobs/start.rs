@@ -5,7 +5,7 @@ use crate::apply::Tally;
 use crate::apply::fire::{put_back, take};
 use crate::features::jobs::{JobStanding, attempt_count};
 use crate::op::job::JobTicket;
-use crate::op::{FireRef, Settle, Skipped};
+use crate::op::{FireRef, RecordAttempt, Skipped};
 use crate::task::{JobTerms, LiveFire, LongJob, TaskState};
 
 /// Records the long job that `ticket` identifies as running.
@@ -89,7 +89,7 @@ fn drop_outdated_skips(run: &mut FireRef, state: &TaskState) {
 
 /// Builds the ticket for the job that a receiver has accepted, by responding to `attempt` with HTTP 202. The ticket
 /// identifies the job, and has the data needed to record it as running.
-pub(super) fn ticket_of_attempt(attempt: &Settle, time_limits: JobTerms) -> JobTicket {
+pub(super) fn ticket_of_attempt(attempt: &RecordAttempt, time_limits: JobTerms) -> JobTicket {
     let attempted_run = &attempt.of;
     JobTicket {
         // Which task (`key`), run (`fire`) and attempt the job belongs to.

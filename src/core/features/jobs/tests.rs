@@ -19,8 +19,8 @@ use crate::apply::testing::MemoryGroup;
 use crate::apply::{Changes, TimerKind, View, timers_of};
 use crate::auxiliary::AuxRow;
 use crate::due::{DueAttempt, Rules, due_attempts};
-use crate::op::{Create, Delete, ExpectedState, FireRef, Op, Pause, Redrive, Replace, Reply, Run, Settle};
-use crate::secondary_index::{Facet, facets_of};
+use crate::op::{Create, Delete, ExpectedState, FireRef, Op, Pause, RecordAttempt, Redrive, Replace, Reply, Run};
+use crate::secondary_index::{IndexTerm, index_terms_of};
 use crate::stored::encode_task;
 use crate::target::Target;
 use crate::task::testing::{cron, once, task};
@@ -171,7 +171,7 @@ impl Leader {
     /// The operation for this status. One that is no success is retried after a second.
     fn settling(&self, sent: JobTicket, status: u16) -> Op<'static> {
         let at_ms = self.now_ms;
-        let settle = Settle {
+        let settle = RecordAttempt {
             of: FireRef {
                 key: sent.key,
                 generation: self.group.group.generation,

@@ -100,8 +100,8 @@ impl<V: View> Batch<'_, V> {
 
         let open_failures = state.open_failures().count();
 
-        // `extract` is the state's copy of facts about the task. It lacks the id only in tests.
-        let Some(id) = state.extract.id.clone() else {
+        // `definition_summary` is the state's copy of facts about the task. It lacks the id only in tests.
+        let Some(id) = state.definition_summary.id.clone() else {
             return Ok(());
         };
 

@@ -131,7 +131,7 @@ impl<'a> Assessment<'a> {
 
     /// The task's id, which is known even after a delete. `None` only in tests.
     pub(super) fn task_id(&self) -> Option<&TaskId> {
-        self.state.extract.id.as_ref()
+        self.state.definition_summary.id.as_ref()
     }
 }
 
@@ -386,7 +386,7 @@ fn requested_ms(state: &TaskState, live: &LiveFire) -> u64 {
 
 /// The time of the latest client request that the task remembers. Ignores requests after `until_ms`, if that is given.
 fn last_client_request_ms(state: &TaskState, until_ms: Option<u64>) -> Option<u64> {
-    let request_times = state.answered.iter().map(|request| request.at_ms);
+    let request_times = state.idempotency_records.iter().map(|request| request.at_ms);
     request_times
         .filter(|request_ms| until_ms.is_none_or(|until_ms| *request_ms <= until_ms))
         .max()

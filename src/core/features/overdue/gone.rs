@@ -16,7 +16,10 @@ const PAGES_MAX: usize = 64;
 
 /// Whether the task is recurring, but has no further due time.
 pub fn has_schedule_ended(state: &TaskState) -> bool {
-    state.next_due_ms.is_none() && state.life != Life::Deleted && !state.extract.stays_pending && state.is_recurring()
+    state.next_due_ms.is_none()
+        && state.life != Life::Deleted
+        && !state.definition_summary.stays_pending
+        && state.is_recurring()
 }
 
 /// Returns the run whose 410 response has cut the task's schedule short. `None` if the schedule goes on, has run to its

@@ -17,7 +17,7 @@ use crate::op::{Op, Reply, Stamp};
 use crate::reason::Reason;
 use crate::task::{FireKey, Outcome, PeriodRun, TaskState};
 use xcron_types::id::TaskKey;
-use xcron_types::limits::ANSWERED_KEPT;
+use xcron_types::limits::IDEMPOTENCY_RECORDS_KEPT;
 use xcron_types::v1::ResolvedBy;
 
 mod parents;
@@ -562,7 +562,7 @@ impl TaskState {
         self.tracking.edit(|tracked| {
             let all = &mut tracked.manual_runs;
             all.extend(run.map(|run| (stamp.request, run.index)));
-            all.drain(..all.len().saturating_sub(ANSWERED_KEPT));
+            all.drain(..all.len().saturating_sub(IDEMPOTENCY_RECORDS_KEPT));
         });
     }
 }

@@ -242,7 +242,10 @@ fn deactivate_ledger(state: &mut TaskState, at_ms: u64, metrics: &mut Tally) -> 
 /// The time of the latest client request that the task has answered, or else of its creation. This stands in for the
 /// current time, because replicas must not read a clock.
 fn latest_write_ms(task: &Task, state: &TaskState) -> u64 {
-    state.answered.last().map_or(task.created_ms, |write| write.at_ms)
+    state
+        .idempotency_records
+        .last()
+        .map_or(task.created_ms, |write| write.at_ms)
 }
 
 /// Gives `ledger`, which has recorded nothing yet, the periods of `imported`. Also asks the leader to work out which
@@ -290,10 +293,10 @@ fn reset_parent_waits(ledger: &mut PeriodLedger, rule: &PeriodRule) {
 fn tombstone(id: &TaskId) -> TaskState {
     let mut state = TaskState::new(TaskState::NO_DUE, Target::default());
     state.life = Life::Deleted;
-    state.extract.id = Some(id.clone());
+    state.definition_summary.id = Some(id.clone());
 
     let namespace_label = id.other_namespace().map(secondary_index::namespace);
-    state.extract.labels.extend(namespace_label);
+    state.definition_summary.labels.extend(namespace_label);
     state
 }
 

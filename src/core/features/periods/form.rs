@@ -221,7 +221,7 @@ pub(crate) fn exported_ledger(task: &Task, state: &TaskState) -> Option<Exported
 /// `None` if the ledger uses no calendar.
 pub fn retired_calendar_key(state: &TaskState) -> Option<String> {
     let (name, _) = state.any_ledger()?.metadata.as_ref()?.calendar.as_ref()?;
-    Some(format!("{}/{name}", state.extract.id.as_ref()?.namespace()))
+    Some(format!("{}/{name}", state.definition_summary.id.as_ref()?.namespace()))
 }
 
 /// Converts the ledger (the record of which periods are done) that a task has left behind, when it was deleted or lost
@@ -230,8 +230,8 @@ pub fn retired_calendar_key(state: &TaskState) -> Option<String> {
 /// `calendar` is the task's calendar, if its periods were business days.
 pub fn show_retired(state: &TaskState, calendar: Option<&Calendar>) -> Option<RetiredLedger> {
     let ledger = ledger_left_behind(state)?;
-    // The task's definition may be gone, but `extract` keeps a copy of some of its fields.
-    let task_id = state.extract.id.as_ref()?;
+    // The task's definition may be gone, but `definition_summary` keeps a copy of some of its fields.
+    let task_id = state.definition_summary.id.as_ref()?;
 
     let mut export = to_export_without_definition(ledger, calendar);
     // Runs made since the task lost its `period` may have done work that the ledger does not show.

@@ -63,7 +63,7 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         };
 
-        let namespace = state.extract.id.as_ref().map_or(DEFAULT, TaskId::namespace);
+        let namespace = state.definition_summary.id.as_ref().map_or(DEFAULT, TaskId::namespace);
         let is_listed = is_repair || belongs_in_run_list(state, outcome);
         let hour = outcome.at_ms / HOUR_MS;
 
@@ -97,7 +97,7 @@ impl<V: View> Batch<'_, V> {
         for failure in state.outcomes.iter().filter(|earlier| earlier.is_undone()) {
             if let Some(resolution) = state.tracking.resolution(failure.run())
                 && resolution.at_ms == outcome.at_ms
-                && let Some(task) = &state.extract.id
+                && let Some(task) = &state.definition_summary.id
             {
                 repairs.push((RunRow::key_of(task, failure), resolution.clone()));
             }

@@ -4,7 +4,7 @@ use crate::apply::{Batch, View};
 use crate::auxiliary::AuxRow;
 use crate::features::runs::output::{KeptOutput, OutputUsage};
 use crate::history::ApplyRule;
-use crate::op::{Reply, Settle};
+use crate::op::{RecordAttempt, Reply};
 use crate::task::{AttemptDetail, AttemptKey, AttemptRecord, Captured, FireKey, Life, TaskState};
 use xcron_types::id::{DEFAULT, TaskId, TaskKey};
 use xcron_types::limits::{ATTEMPT_DETAILS_KEPT, FAILED_KEPT};
@@ -43,7 +43,7 @@ impl<V: View> Batch<'_, V> {
     /// Records the result of an attempt in the task's state, and stores the receiver's `response` with it.
     pub(crate) fn record_attempt_and_response(
         &mut self,
-        attempt: &Settle,
+        attempt: &RecordAttempt,
         response: Option<&Captured>,
     ) -> Result<Reply, V::Error> {
         let reply = self.settle(attempt)?;
@@ -60,7 +60,7 @@ impl<V: View> Batch<'_, V> {
     /// `has_changed_run` says whether recording the attempt changed the state of its run.
     fn store_response(
         &mut self,
-        attempt: &Settle,
+        attempt: &RecordAttempt,
         response: Option<&Captured>,
         has_changed_run: bool,
     ) -> Result<(), V::Error> {
@@ -93,7 +93,11 @@ impl<V: View> Batch<'_, V> {
 
     /// Takes over the detail that an earlier run has stored under the key of `attempt`. The earlier run's response and
     /// job reports are dropped, even if this attempt has no `response`.
-    fn replace_detail_of_earlier_run(&mut self, attempt: &Settle, response: Option<&Captured>) -> Result<(), V::Error> {
+    fn replace_detail_of_earlier_run(
+        &mut self,
+        attempt: &RecordAttempt,
+        response: Option<&Captured>,
+    ) -> Result<(), V::Error> {
         let task_key = attempt.of.key;
         let started_ms = attempt.at_ms.saturating_sub(attempt.took_ms.unwrap_or(0));
 
@@ -254,7 +258,7 @@ impl<V: View> Batch<'_, V> {
         // If this batch has removed the task, only its earlier state has the id.
         let id = self.loaded_tasks.get(&key).and_then(|loaded| {
             let mut states = loaded.state.iter().chain(&loaded.stored_state);
-            states.find_map(|state| state.extract.id.clone())
+            states.find_map(|state| state.definition_summary.id.clone())
         });
         let namespace = id.as_ref().map_or(DEFAULT, TaskId::namespace);
         self.record_output_size_in(namespace, key, attempt, bytes)
@@ -290,7 +294,7 @@ impl<V: View> Batch<'_, V> {
     }
 }
 
-fn key_of_attempt(attempt: &Settle) -> AttemptKey {
+fn key_of_attempt(attempt: &RecordAttempt) -> AttemptKey {
     let attempted_run = &attempt.of;
     AttemptKey {
         fire: attempted_run.fire,

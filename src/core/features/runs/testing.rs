@@ -1,7 +1,7 @@
 //! Operations that give tasks outcomes, for tests of the list of runs.
 
 use crate::op::job::JobOp;
-use crate::op::{AttemptResult, Create, FireRef, Op, Settle, Skipped};
+use crate::op::{AttemptResult, Create, FireRef, Op, RecordAttempt, Skipped};
 use crate::reason::Reason;
 use crate::stored::encode_task;
 use crate::target::target_in;
@@ -39,9 +39,9 @@ pub fn create(task: &Task) -> Op<'static> {
 }
 
 /// The first attempt of the task's run with this number, from 0, in generation 0. It took 5 ms.
-pub fn settle(task: &Task, run: u64, result: AttemptResult, at_ms: u64) -> Settle {
+pub fn settle(task: &Task, run: u64, result: AttemptResult, at_ms: u64) -> RecordAttempt {
     let due_ms = FIRST_DUE_MS + run * 60_000;
-    Settle {
+    RecordAttempt {
         of: FireRef {
             key: task.id.key(),
             generation: 0,
@@ -70,7 +70,7 @@ pub fn attempt(task: &Task, run: u64, result: AttemptResult, at_ms: u64) -> Op<'
 pub fn accept(task: &Task, at_ms: u64) -> Op<'static> {
     Op::Job(
         JobOp::Accept {
-            settle: Settle {
+            settle: RecordAttempt {
                 reason: Reason::Http(202),
                 ..settle(task, 0, AttemptResult::Delivered, at_ms)
             },

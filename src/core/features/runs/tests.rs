@@ -10,8 +10,8 @@ use crate::apply::testing::MemoryGroup;
 use crate::op::AttemptResult::{self, Delivered, DeliveredLast, Failed, Skipped, Stop};
 use crate::op::job::{Ending, JobOp, JobTicket};
 use crate::op::runs::{RemoveCounts, RemoveRuns, RunsOp};
-use crate::op::{Delete, Op, Pause, Reply, Settle, Stamp};
-use crate::secondary_index::{Facet, facets_of, label};
+use crate::op::{Delete, Op, Pause, RecordAttempt, Reply, Stamp};
+use crate::secondary_index::{IndexTerm, index_terms_of, label};
 use crate::stored::{decode_state, encode_state};
 use crate::task::{Captured, OnResult, StoredReport, Trigger};
 use xcron_types::limits::OUTCOMES_KEPT;
@@ -37,8 +37,8 @@ fn delete(task: &Task, at_ms: u64) -> Op<'static> {
 }
 
 /// The attempt that ends the task's first run.
-fn second_attempt(task: &Task) -> Settle {
-    Settle {
+fn second_attempt(task: &Task) -> RecordAttempt {
+    RecordAttempt {
         attempt: 2,
         ..settle(task, 0, Failed, 7_000)
     }
@@ -155,12 +155,17 @@ fn outcomes_are_counted_in_their_minute_and_skipped_ones_for_each_due_time() {
 #[test]
 fn a_group_that_is_not_recording_writes_what_the_first_release_writes() {
     let task = recurring("a");
-    let old = |run, result| Op::Settle(settle(&task, run, result, 5));
+    let old = |run, result| Op::RecordAttempt(settle(&task, run, result, 5));
     let (_, changes) = MemoryGroup::default().apply_all(&[create(&task), old(0, Failed), old(1, RETRY)]);
     assert_eq!(changes.auxiliary, []);
     let state = decode_state(changes.states[0].1.as_ref().expect("a state")).expect("valid");
     assert_eq!((state.failure_streak, state.is_retry_indexed), (0, false));
-    assert!(changes.facets.iter().all(|change| change.facet != Facet::Retrying));
+    assert!(
+        changes
+            .index_terms
+            .iter()
+            .all(|change| change.index_term != IndexTerm::Retrying)
+    );
     assert_eq!((state.health(), state.consecutive_failures()), (Health::Failing, 1));
 }
 
@@ -378,7 +383,7 @@ fn a_task_is_in_the_index_of_retries_until_its_run_ends() {
     let task = one_shot("a");
     let is_indexed = |group: &MemoryGroup| {
         let state = decode_state(&encode_state(&group.state_of(task.id.key()))).expect("valid");
-        facets_of(&state).any(|facet| facet == Facet::Retrying)
+        index_terms_of(&state).any(|index_term| index_term == IndexTerm::Retrying)
     };
     for end in [Op::Attempted(second_attempt(&task), None), delete(&task, 2_000)] {
         let mut group = group_of(&runs_of(&task, &[RETRY]));
@@ -391,7 +396,7 @@ fn a_task_is_in_the_index_of_retries_until_its_run_ends() {
 #[test]
 fn failures_from_before_the_upgrade_stay_in_the_streak() {
     let task = recurring("a");
-    let old = |run| Op::Settle(settle(&task, run, Failed, 5));
+    let old = |run| Op::RecordAttempt(settle(&task, run, Failed, 5));
     let mut group = group_of(&[create(&task), old(0), old(1)]);
     for run in 2..2 + 2 * OUTCOMES_KEPT as u64 {
         group.apply(attempt(&task, run, Skipped, 6 + run));

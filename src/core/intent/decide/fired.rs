@@ -193,7 +193,7 @@ impl SendHistory<'_> {
     /// Whether a run was sent at its original due time before a client moved it. Such a send leaves no outcome.
     fn was_sent_before_rescheduling(&self, latest_ms: u64) -> Fired {
         let state = self.state;
-        let written_ms = state.answered.last().map_or(u64::MAX, |write| write.at_ms);
+        let written_ms = state.idempotency_records.last().map_or(u64::MAX, |write| write.at_ms);
         match state.moved_from_ms {
             0 => Fired::No,
             // An attempt was reported that matched no pending run, so it may have been for the original due time.

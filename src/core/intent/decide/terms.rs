@@ -25,8 +25,8 @@ impl<V: View> Decider<'_, V> {
             return Ok(None);
         }
 
-        // The state caches the calendar's id in `extract`, so a task without a calendar need not be read.
-        let Some(calendar_id) = state.extract.calendar else {
+        // The state caches the calendar's id in `definition_summary`, so a task without a calendar need not be read.
+        let Some(calendar_id) = state.definition_summary.calendar else {
             return Ok(None);
         };
 

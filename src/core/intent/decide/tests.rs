@@ -15,7 +15,7 @@ use crate::op::Reply;
 use crate::op::tracking::TrackingOp;
 use crate::reason::Reason;
 use crate::task::testing::{cron, once, task, view};
-use crate::task::{Answered, Delivery, Exclusion, FireKey, LiveFire, Outcome, TaskView, Verdict};
+use crate::task::{Delivery, Exclusion, FireKey, IdempotencyRecord, LiveFire, Outcome, TaskView, Verdict};
 use xcron_types::id::{TaskId, TaskKey};
 use xcron_types::limits::BODY_BYTES_MAX;
 
@@ -217,7 +217,7 @@ fn a_put_creates_or_replaces_a_task_under_its_condition() {
 #[test]
 fn a_repeated_write_gets_the_first_answer_and_is_not_done_again() {
     let answered = |state: &mut TaskState| {
-        state.answered.push(Answered {
+        state.idempotency_records.push(IdempotencyRecord {
             request: 5,
             at_ms: 0,
             revision: 1,

@@ -182,7 +182,9 @@ impl<V: View> Decider<'_, V> {
         let mut live = state.live.iter();
         match live.find(|live| live.fire.trigger == Trigger::Schedule) {
             Some(last) => Ok(Some(last.fire.due_ms)),
-            None if state.life == Life::Pending && state.extract.stays_pending => Ok(Some(TaskState::NO_DUE)),
+            None if state.life == Life::Pending && state.definition_summary.stays_pending => {
+                Ok(Some(TaskState::NO_DUE))
+            }
             None if old.definition.schedule.is_periodic() && !self.keeps_run() => Ok(None),
             None => Err(Rejection::Finished),
         }

@@ -69,7 +69,7 @@ impl<V: View> Decider<'_, V> {
 
     /// The update that must come first if the task is paused, because a write may skip the due times of the pause.
     fn keep_runs_lost_before_pause(&self, state: &TaskState) -> Result<Option<Decision>, Undecided<V::Error>> {
-        if state.pause.is_none() || !state.extract.is_template {
+        if state.pause.is_none() || !state.definition_summary.is_template {
             return Ok(None);
         }
         let update = lost::before_end_of_pause(&self.read_task(state)?, state, self.at.now_ms);
@@ -215,7 +215,7 @@ impl<V: View> Decider<'_, V> {
             Some((from_ms, count)) => Op::Tracking(Box::new(TrackingOp::Postpone { touch, from_ms, count })),
             None => Op::Touch(touch),
         };
-        let task = (state.extract.is_template && state.is_recurring())
+        let task = (state.definition_summary.is_template && state.is_recurring())
             .then(|| self.read_task(state))
             .transpose()?;
         let clock = task
@@ -310,7 +310,7 @@ impl<V: View> Decider<'_, V> {
         let found = state.open_failures().get_by_id(self.key, id);
         let failed = found.filter(|found| !found.is_being_retried).map(|found| found.outcome);
         failed.ok_or_else(|| match resolved().map(|known| known.by) {
-            Some(ResolvedBy::LaterRun) if state.extract.is_template => Rejection::Covered,
+            Some(ResolvedBy::LaterRun) if state.definition_summary.is_template => Rejection::Covered,
             Some(ResolvedBy::Redrive) | None => Rejection::NotFailed,
             Some(by) => Rejection::Resolved(by),
         })
@@ -362,7 +362,7 @@ impl<V: View> Decider<'_, V> {
             let message = "the body of this run is not known, because it was given after the backup: resolve the run, and start another";
             return Err(Rejection::Invalid(malformed(message)).into());
         }
-        if state.extract.is_template
+        if state.definition_summary.is_template
             && failed.run().continues_last_success()
             && uses_last_success(&self.read_task(state)?.definition.callback)
         {

@@ -5,8 +5,8 @@ use proptest::prelude::*;
 use super::*;
 use crate::directory::Edit;
 use crate::op::{
-    Amend, AttemptResult, Backfill, Claim, Create, Delete, ExpectedState, FireRef, Passed, Pause, Redrive, Replace,
-    Reschedule, Resume, Run, Settle, SkipNext, Skipped, Stamp, Touch,
+    Amend, AttemptResult, Backfill, Claim, Create, Delete, ExpectedState, FireRef, Passed, Pause, RecordAttempt,
+    Redrive, Replace, Reschedule, Resume, Run, SkipNext, Skipped, Stamp, Touch,
 };
 use crate::reason::Reason;
 use crate::target::Target;
@@ -220,7 +220,7 @@ fn fires() -> Vec<Frozen> {
             "04 K 0401 050102 03 070809 010a 01 02",
         ),
         (
-            Op::Settle(Settle {
+            Op::RecordAttempt(RecordAttempt {
                 took_ms: Some(8),
                 of,
                 attempt: 1,

@@ -6,7 +6,7 @@ use super::*;
 use crate::apply::testing::MemoryGroup;
 use crate::features::runs::testing::{FIRST_DUE_MS, create, one_shot, settle};
 use crate::history::begin_current_rules;
-use crate::op::{Op, Settle};
+use crate::op::{Op, RecordAttempt};
 use crate::reason::NoAnswer;
 use crate::retry::Wish;
 use crate::task::Task;
@@ -95,7 +95,7 @@ impl Run {
         // The random number 0 gives the shortest delay.
         let decision = RetryPlan::of(&self.task.definition, None).decide(&state, &ended, 0);
 
-        let record = Settle {
+        let record = RecordAttempt {
             attempt: self.attempts,
             reason: answer.reason(),
             is_sent: ended.is_sent,

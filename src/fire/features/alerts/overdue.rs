@@ -22,7 +22,7 @@ use xcron_core::features::overdue::assess::OverdueContext;
 use xcron_core::features::overdue::summary::WorkSummary;
 use xcron_core::op::Op;
 use xcron_core::op::alert::{AlertOp, OverdueReport};
-use xcron_core::secondary_index::Facet;
+use xcron_core::secondary_index::IndexTerm;
 use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::health::HealthFinding;
 use xcron_types::id::{GroupId, TaskKey};
@@ -574,7 +574,7 @@ fn indexes_with_overdue_work() -> impl Iterator<Item = WorkIndex> {
     // A run that has failed for good is reported as a failure, and not as overdue.
     let unfinished = WorkIndex::ALL
         .into_iter()
-        .filter(|index| *index != WorkIndex::Facet(Facet::Failed));
+        .filter(|index| *index != WorkIndex::IndexTerm(IndexTerm::Failed));
     // None of those lists a recurring task whose run waits for a cancelled job to stop.
-    unfinished.chain([WorkIndex::Facet(recurring_tasks())])
+    unfinished.chain([WorkIndex::IndexTerm(recurring_tasks())])
 }

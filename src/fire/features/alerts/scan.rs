@@ -22,7 +22,7 @@ use xcron_core::features::alerts::shared::SharedOp;
 use xcron_core::features::overdue::assess::DEFAULT_OVERDUE_AFTER_MS;
 use xcron_core::features::periods::coarse::coarsened;
 use xcron_core::op::alert::AlertOp;
-use xcron_core::secondary_index::{Facet, periodic};
+use xcron_core::secondary_index::{IndexTerm, periodic};
 use xcron_core::task::{Task, TaskState};
 use xcron_storage::store::{GroupStore, StoreError};
 use xcron_types::id::TaskKey;
@@ -195,7 +195,7 @@ impl CandidateScans {
     ) -> Result<Vec<TaskKey>, StoreError> {
         // `late` rules need this scan too, because a job that started late is no longer among the past-due timers.
         let threshold_ms = rules.shortest_ms(|when| when.running_longer_than_ms.into_iter().chain(when.late_ms).min());
-        let read = |from| read_index_page(store, Facet::Running, from, limit);
+        let read = |from| read_index_page(store, IndexTerm::Running, from, limit);
         self.running.next_page_if_due(threshold_ms, now_ms, read)
     }
 
@@ -319,25 +319,25 @@ impl NamespaceScans {
     }
 }
 
-/// Reads up to `limit` of the tasks that have a property (`facet`), such as a running job. Starts at the index position
+/// Reads up to `limit` of the tasks that have a property (`index_term`), such as a running job. Starts at the index position
 /// `from`, or else at the beginning.
 ///
 /// Returns their keys, and the position of the next page if there is one.
 pub(super) fn read_index_page(
     store: &GroupStore,
-    facet: Facet,
+    index_term: IndexTerm,
     from: Option<Vec<u8>>,
     limit: usize,
 ) -> Result<CandidatePage<Vec<u8>>, StoreError> {
     let from = from.unwrap_or_default();
-    let page = TaskPage::of_facet(store, facet, &from, limit)?;
+    let page = TaskPage::of_index_term(store, index_term, &from, limit)?;
     let keys = page.keys().collect();
     Ok((keys, page.next_start))
 }
 
 /// The key under which the secondary index lists all recurring tasks.
-pub(super) fn recurring_tasks() -> Facet {
-    Facet::Label(periodic())
+pub(super) fn recurring_tasks() -> IndexTerm {
+    IndexTerm::Label(periodic())
 }
 
 /// Returns the log operation that raises time-based alerts for the task, or `None` if no rule has anything new to

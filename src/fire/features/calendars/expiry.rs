@@ -132,5 +132,5 @@ async fn matching_tasks(
 }
 
 fn count_tasks_using(store: &GroupStore, calendar: CalendarId) -> Result<u64, StoreError> {
-    Ok(store.facet_count(calendar.users())?.tasks)
+    Ok(store.index_count(calendar.users())?.tasks)
 }

@@ -75,7 +75,7 @@ impl Rescheduler {
 
 /// Whether some task that uses the calendar is still scheduled under a version other than this one.
 pub(super) fn has_outdated_tasks(store: &GroupStore, version: SeenCalendar) -> Result<bool, StoreError> {
-    Ok(store.facet_count(version.id.users())? != store.facet_count(version.id.users_as_of(version.since_ms))?)
+    Ok(store.index_count(version.id.users())? != store.index_count(version.id.users_as_of(version.since_ms))?)
 }
 
 /// Reschedules the page of the `calendar`'s tasks that starts at `from`. Returns where the next page starts, or `None`
@@ -136,8 +136,8 @@ fn read_task_if_outdated(
 
     let Some(task) = store.task(key)? else { return Ok(None) };
     let was_edited_between_reads = task.revision != state.revision;
-    // `extract` is the state's copy of some fields of the task's definition.
-    let still_uses_calendar = state.extract.calendar == Some(version.id);
+    // `definition_summary` is the state's copy of some fields of the task's definition.
+    let still_uses_calendar = state.definition_summary.calendar == Some(version.id);
     if was_edited_between_reads || !still_uses_calendar {
         return Ok(None);
     }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 
 use xcron_cluster::raft::{Group, Groups};
 use xcron_core::apply::Changes;
-use xcron_core::secondary_index::Facet;
+use xcron_core::secondary_index::IndexTerm;
 use xcron_core::target::Target;
 use xcron_types::id::GroupId;
 
@@ -22,18 +22,18 @@ const LINGER_US: u64 = 3_000_000;
 /// Counts a flow's running jobs in a group. If `flow` is `None`, counts the jobs of all flows.
 pub fn count_jobs(group: &Group, flow: Option<Target>) -> u64 {
     // Read errors can be ignored here, because an unreadable group stops the node anyway.
-    let count = |place| group.store().facet_count(Facet::job(flow, place)).ok();
+    let count = |place| group.store().index_count(IndexTerm::job(flow, place)).ok();
     // The index counts the tasks with more than 0 jobs, more than 1, and so on. Their sum is the number of jobs.
     let counts = (0..=u8::MAX).map_while(count).map(|count| count.tasks);
     counts.take_while(|tasks| *tasks > 0).sum()
 }
 
 /// Identifies a flow by its [`index_key`].
-type FlowIndexKey = Facet;
+type FlowIndexKey = IndexTerm;
 
 /// The key under which the secondary index counts the flow's tasks that have a running job.
 fn index_key(flow: Target) -> FlowIndexKey {
-    Facet::job(Some(flow), 0)
+    IndexTerm::job(Some(flow), 0)
 }
 
 /// The group and flow pairs whose cached job count is out of date.
@@ -44,7 +44,11 @@ pub(crate) struct ChangedJobs {
 
 impl ChangedJobs {
     pub(crate) fn note(&self, group: GroupId, changes: &Changes) {
-        for flow in changes.facets.iter().filter_map(|change| change.facet.first_job()) {
+        for flow in changes
+            .index_terms
+            .iter()
+            .filter_map(|change| change.index_term.first_job())
+        {
             self.stale.lock().insert((group, flow));
         }
     }

@@ -167,7 +167,7 @@ async fn a_superseded_node_learns_it_immediately_and_is_marked() {
     let waiting = tokio::spawn(async move { waits.until_superseded().await });
     tokio::task::yield_now().await;
     assert!(!waiting.is_finished());
-    Remember::superseded(&memory);
+    PeerProgressStore::superseded(&memory);
     waiting.await.expect("no panic");
     memory.until_superseded().await;
     let error = super::super::bootstrap::mark_superseded(store.as_ref());

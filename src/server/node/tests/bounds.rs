@@ -4,7 +4,7 @@ use super::*;
 use crate::node::disk_monitor::trim;
 use xcron_cluster::gossip::{ClusterView, Health};
 use xcron_cluster::router::{Cursor, DueCursor, EndedFire};
-use xcron_core::secondary_index::{Facet, FoundBy};
+use xcron_core::secondary_index::{FoundBy, IndexTerm};
 use xcron_runtime::disk::Space;
 use xcron_storage::store::key::{self, Table};
 use xcron_storage::store::kv::Write;
@@ -67,13 +67,16 @@ async fn a_stalled_store_blocks_only_the_thread_that_applies() {
 }
 
 /// Puts more tombstones than two scans step over before the rows of tasks, in the states, the due index, the ids and a label.
-fn add_tombstones(kv: &dyn Kv, due_ms: u64, label: Facet) {
+fn add_tombstones(kv: &dyn Kv, due_ms: u64, label: IndexTerm) {
     let rows = (0..=2 * SCAN_SKIPPED_ROWS_MAX as u128).flat_map(|number| {
         let low = TaskKey(number.to_be_bytes());
         let state = [&key::shard(0)[..], &low.0].concat();
         [
-            (Table::Facet, [&key::facet_start(GROUP, label)[..], &state].concat()),
-            (Table::Facet, key::id(GROUP, &id_of(&format!("a{number}")))),
+            (
+                Table::IndexTerm,
+                [&key::index_term_start(GROUP, label)[..], &state].concat(),
+            ),
+            (Table::IndexTerm, key::id(GROUP, &id_of(&format!("a{number}")))),
             (Table::Due, key::due(GROUP, due_ms, low).to_vec()),
             (Table::State, state),
         ]
@@ -92,13 +95,17 @@ async fn lists_and_the_forecast_find_a_task_behind_many_removed_rows() {
     let (node, kv) = start(&fixture).await;
     let (tasks, label): (&dyn Tasks, _) = (
         node.router.as_ref(),
-        Facet::Label(xcron_core::secondary_index::label("k", "v")),
+        IndexTerm::Label(xcron_core::secondary_index::label("k", "v")),
     );
     let mut task = fixture.task("z", 1_000_000, "ok");
     task.labels = [("k".to_owned(), "v".to_owned())].into();
     create(&node.router, "z", task).await;
     add_tombstones(kv.as_ref(), fixture.now_ms() + 500_000, label);
-    for index in [None, Some(FoundBy::Facet(label)), Some(FoundBy::Ids("/".to_owned()))] {
+    for index in [
+        None,
+        Some(FoundBy::IndexTerm(label)),
+        Some(FoundBy::Ids("/".to_owned())),
+    ] {
         let (mut next, mut sizes) = (Some(Cursor::default()), Vec::new());
         while let Some(from) = next {
             let page = match index.clone() {
@@ -121,7 +128,7 @@ async fn a_task_behind_many_removed_due_times_fires_after_a_start() {
     let (node, kv) = start(&fixture).await;
     let due_ms = fixture.now_ms() + 2_000;
     create(&node.router, "z", fixture.task("z", 2_001, "ok")).await;
-    add_tombstones(kv.as_ref(), due_ms, Facet::Paused);
+    add_tombstones(kv.as_ref(), due_ms, IndexTerm::Paused);
     stop(node).await;
     drop(kv);
     let _started = fixture.start().await;

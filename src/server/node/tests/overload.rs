@@ -25,7 +25,7 @@ fn api_of(node: &Node) -> crate::ApiState {
     crate::ApiState {
         health: node.router.clone(),
         continuity: node.router.clone(),
-        foresight: Arc::default(),
+        risk_monitor: Arc::default(),
         audit: crate::Audit::default(),
         batches: Arc::default(),
         pace: node.dispatcher.pace().clone(),

@@ -87,7 +87,7 @@ impl Updater {
         let may_move_url_secrets = edit.url_move.is_none() || caller.secrets.is_granted().await;
 
         for url in &edit.new_urls {
-            if let Some(host) = api.foresight.blocked_host_of(url).await {
+            if let Some(host) = api.risk_monitor.blocked_host_of(url).await {
                 let message = format!("the nodes block {host}; an operator can allow it in fire.allow_targets");
                 return Err(ApiError::new(Code::BadUrl, message));
             }

@@ -13,7 +13,7 @@ use crate::v1::reads::failed_read_error;
 use xcron_cluster::router::{Consistency, Cursor, Page};
 use xcron_core::features::calendars::CalendarId;
 use xcron_core::features::periods::notes;
-use xcron_core::secondary_index::Facet;
+use xcron_core::secondary_index::IndexTerm;
 use xcron_core::task::{Life, Task, TaskView};
 use xcron_schedule::{Calendar, Day, Timetable, steps};
 use xcron_types::calendars::{CalendarEffect, RunChange};
@@ -94,7 +94,7 @@ pub(super) struct CalendarTasks {
 impl CalendarTasks {
     /// Adds a task if it is still pending and uses the calendar.
     fn add_if_pending_and_using_calendar(&mut self, TaskView { mut task, state }: TaskView, calendar_id: CalendarId) {
-        let uses_calendar = state.extract.calendar == Some(calendar_id);
+        let uses_calendar = state.definition_summary.calendar == Some(calendar_id);
         if state.life == Life::Pending && uses_calendar {
             // Bodies can be large, and do not affect the schedule.
             task.definition.callback.body = Vec::new();
@@ -156,7 +156,7 @@ async fn read_page_of_calendar_index(
     from: Cursor,
 ) -> Result<Page, ApiError> {
     // A calendar's tasks are indexed under an internal label.
-    let index = Some(Facet::Label(calendar_id.label()));
+    let index = Some(IndexTerm::Label(calendar_id.label()));
     let reading = api.tasks.page_of(&caller.namespace, index, from, Consistency::Stale);
     reading.await.map_err(failed_read_error)
 }

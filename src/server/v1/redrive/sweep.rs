@@ -13,7 +13,7 @@ use crate::v1::redrive::failures::{self, FailurePage, FailurePosition, SEARCH_TI
 use crate::v1::redrive::writes::RunWrites;
 use xcron_cluster::router::{Consistency, Cursor, FailedFire, Missing, Page};
 use xcron_core::reason::Reason;
-use xcron_core::secondary_index::Facet;
+use xcron_core::secondary_index::IndexTerm;
 use xcron_core::task::{AttemptRecord, FireKey, LiveFire, PeriodRun, Phase, TaskState, TaskView};
 use xcron_types::failures::{OmissionCause, RetriedRun, RetryRunsRequest};
 use xcron_types::id::{FireId, TaskId};
@@ -182,7 +182,7 @@ impl BulkRetry<'_> {
 
     /// Reads the next few tasks of one Raft group that have runs waiting for a retry. The error describes the group.
     async fn read_tasks_with_waiting_runs(&self, from: &Cursor) -> Result<Page, Missing> {
-        let index = Some(Facet::Retrying);
+        let index = Some(IndexTerm::Retrying);
         // Ask the leader: a replica that is cut off would wrongly report that nothing is waiting.
         let consistency = Consistency::Linearizable;
         let reading = self

@@ -13,7 +13,7 @@ use xcron_core::backup::BackupRow;
 use xcron_core::features::runs::testing::{attempt, create, one_shot};
 use xcron_core::features::runs::{HourCounts, RunRow, RunUsage, namespace_of};
 use xcron_core::op::{AttemptResult, Op};
-use xcron_core::secondary_index::Facet;
+use xcron_core::secondary_index::IndexTerm;
 use xcron_core::task::Verdict;
 use xcron_types::id::{GroupCount, GroupId, TaskKey};
 
@@ -59,7 +59,7 @@ impl Rows {
     }
 
     fn write(&self, key: &[u8], value: Option<&[u8]>) {
-        let (table, key, value) = (Table::Facet, key.to_vec(), value.map(<[u8]>::to_vec));
+        let (table, key, value) = (Table::IndexTerm, key.to_vec(), value.map(<[u8]>::to_vec));
         let written = self.store.kv().commit(vec![Write { table, key, value }]);
         written.expect("writable");
     }
@@ -83,8 +83,8 @@ fn the_keys_are_frozen() {
         [AuxKind::Run, AuxKind::RunCounts, AuxKind::RunUsage].map(|kind| kind as u8),
         [2, 3, 4]
     );
-    for (facet, kind) in [(Facet::Running, 8), (Facet::Retrying, 9)] {
-        let bytes = key::facet(group, facet, home);
+    for (index_term, kind) in [(IndexTerm::Running, 8), (IndexTerm::Retrying, 9)] {
+        let bytes = key::index_term(group, index_term, home);
         assert_eq!(bytes, [&[1, 2, kind][..], &[0; 8], &key::task(home)].concat());
         assert!(!key::is_auxiliary(&bytes));
     }
@@ -118,7 +118,7 @@ fn verification_finds_a_lost_a_changed_and_an_extra_row() {
     let stored = rows
         .store
         .kv()
-        .scan(Table::Facet, &[0, 0, 0x80], &[0, 1], 100)
+        .scan(Table::IndexTerm, &[0, 0, 0x80], &[0, 1], 100)
         .expect("readable");
     assert_eq!((stored.len(), rows.fault()), (4, None));
     for (key, value) in stored {
@@ -140,7 +140,10 @@ fn verification_finds_a_lost_a_changed_and_an_extra_row() {
 fn verification_expects_the_index_of_retries() {
     let rows = Rows::of(&["a"], AttemptResult::Retry { at_ms: 99 });
     assert_eq!(rows.fault(), None);
-    rows.write(&key::facet(GroupId(0), Facet::Retrying, one_shot("a").id.key()), None);
+    rows.write(
+        &key::index_term(GroupId(0), IndexTerm::Retrying, one_shot("a").id.key()),
+        None,
+    );
     assert!(rows.fault().is_some());
 }
 

@@ -15,8 +15,8 @@ use crate::store::kv::{KvError, ReadKv};
 
 /// New files of a table are merged when there are this many. Keys are hashes, so each such merge rewrites the whole first level.
 pub(super) const MERGED_AT_ONCE: u8 = 24;
-/// The same for the facets. A list without a match looks into each of their new files once for every group.
-pub(super) const FACETS_MERGED_AT_ONCE: u8 = 8;
+/// The same for the index terms. A list without a match looks into each of their new files once for every group.
+pub(super) const INDEX_TERMS_MERGED_AT_ONCE: u8 = 8;
 /// Size of a merged file, in bytes. The first level has as many as are merged at once, and each further one ten times as many.
 const FILE_BYTES: u64 = 32 << 20;
 
@@ -29,7 +29,7 @@ const ABOVE_ALL_KEYS: [u8; 8] = [0xff; 8];
 
 /// The tables of two threads. The shares have about as many bytes, and as many rows.
 pub(super) const SHARES: [&[Table]; 2] = [
-    &[Table::Task, Table::Facet],
+    &[Table::Task, Table::IndexTerm],
     &[Table::State, Table::Due, Table::History],
 ];
 
@@ -76,7 +76,7 @@ pub(super) fn merge_bytes(layers: &Layers, tables: &[Table]) -> u64 {
 
 fn strategy(table: Table) -> Arc<Leveled> {
     let at_once = match table {
-        Table::Facet => FACETS_MERGED_AT_ONCE,
+        Table::IndexTerm => INDEX_TERMS_MERGED_AT_ONCE,
         Table::Task | Table::State | Table::Due | Table::History => MERGED_AT_ONCE,
     };
     let leveled = Leveled::default().with_l0_threshold(at_once);

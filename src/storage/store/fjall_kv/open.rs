@@ -112,7 +112,7 @@ pub(super) fn open_tables(
         open(Table::State)?,
         open(Table::Due)?,
         open(Table::History)?,
-        open(Table::Facet)?,
+        open(Table::IndexTerm)?,
     ];
     Ok((database, tables))
 }
@@ -135,7 +135,7 @@ fn options(table: Table) -> KeyspaceCreateOptions {
         Table::Due => options.filter_policy(FilterPolicy::disabled()),
         // Only the definitions of tasks with a state are read.
         Table::Task => options.expect_point_read_hits(true),
-        Table::State | Table::History | Table::Facet => options,
+        Table::State | Table::History | Table::IndexTerm => options,
     }
 }
 

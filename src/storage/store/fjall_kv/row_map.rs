@@ -82,7 +82,7 @@ impl RowMap {
     pub(super) fn new(table: Table) -> Self {
         let bucket_width = match table {
             Table::Task | Table::State | Table::History => SHARDS_PER_BUCKET,
-            Table::Due | Table::Facet => 1,
+            Table::Due | Table::IndexTerm => 1,
         };
         Self {
             bucket_width,

@@ -254,18 +254,18 @@ fn unmerged_files_are_a_backlog_that_ends_without_further_commits() {
 }
 
 #[test]
-fn the_facets_are_merged_before_the_other_tables() {
+fn the_index_terms_are_merged_before_the_other_tables() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let kv = opened(directory.path());
     // The first files go to empty levels without a merge.
-    let files = merger::FACETS_MERGED_AT_ONCE + 4;
+    let files = merger::INDEX_TERMS_MERGED_AT_ONCE + 4;
     for file in 1..=files {
         kv.commit(everywhere(file)).expect("there is room");
         kv.flush().expect("there is room");
     }
     let unmerged = |table: Table| kv.contents.layers().runs[table as usize].unmerged;
-    let bound = usize::from(merger::FACETS_MERGED_AT_ONCE);
-    assert!(eventually(|| unmerged(Table::Facet) < bound));
+    let bound = usize::from(merger::INDEX_TERMS_MERGED_AT_ONCE);
+    assert!(eventually(|| unmerged(Table::IndexTerm) < bound));
     assert!(unmerged(Table::Task) > bound);
     assert_eq!(values(&kv), [Some(files); 5]);
 }

@@ -136,7 +136,7 @@ fn the_size_of_batches_does_not_change_the_digest() {
     let ops: Vec<_> = creates.chain([delete(1), delete(2)]).collect();
     let (small, large) = (Rows::of(&ops, 1), Rows::of(&ops, ops.len()));
     let is_common = |rows: &Rows| {
-        let count = rows.store.facet_count(Facet::target(Target::default()));
+        let count = rows.store.index_count(IndexTerm::target(Target::default()));
         count.expect("readable").is_common
     };
     assert!(is_common(&small) && !is_common(&large));

@@ -17,7 +17,7 @@ use crate::features::alerts::rows::{
 };
 use crate::features::alerts::rule::{Conditions, Rule};
 use crate::features::alerts::rules::RuleSet;
-use crate::op::{AttemptResult, Create, FireRef, Op, Settle, Skipped};
+use crate::op::{AttemptResult, Create, FireRef, Op, RecordAttempt, Skipped};
 use crate::reason::Reason;
 use crate::stored::encode_task;
 use crate::target::Target;
@@ -102,10 +102,10 @@ fn create(id: &str, definition: Definition) -> Op<'static> {
 }
 
 /// The only attempt of the task's next run, which starts on time and takes 10 ms. A recurring task is due again an hour later.
-fn attempt(group: &MemoryGroup, id: &str, status: u16) -> Settle {
+fn attempt(group: &MemoryGroup, id: &str, status: u16) -> RecordAttempt {
     let state = group.state_of(key(id));
     let due_ms = state.next_due_ms.expect("it is pending");
-    Settle {
+    RecordAttempt {
         of: FireRef {
             key: key(id),
             generation: group.group.generation,
@@ -129,7 +129,7 @@ fn attempt(group: &MemoryGroup, id: &str, status: u16) -> Settle {
     }
 }
 
-fn record(group: &mut MemoryGroup, settle: Settle) {
+fn record(group: &mut MemoryGroup, settle: RecordAttempt) {
     assert_eq!(group.apply(Op::Attempted(settle, None)), Reply::Done);
 }
 

@@ -7,7 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use self::stored::StoredTrouble;
 use crate::features::alerts::incidents::observation::{Observation, Observations, URGENT_CAUSES};
 use crate::features::alerts::incidents::subject::Subject;
 use crate::features::alerts::message::EventKind;
@@ -27,8 +26,7 @@ const ROLLING_RESTART_MS_MAX: u64 = HOUR_MS;
 const GROWTH_FACTOR: u64 = 10;
 const CAUSES_MAX: usize = 16;
 
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(from = "StoredTrouble", into = "StoredTrouble")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Trouble {
     pub(super) subject: Subject,
     /// The subject as people know it, such as the task's name.

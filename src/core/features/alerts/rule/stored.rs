@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::features::alerts::rule::{Conditions, Rule};
 
@@ -12,7 +12,7 @@ const INCIDENTS: &str = "=incidents";
 const OF_TEAM: &str = "=team";
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct StoredRule {
+struct StoredRule {
     labels_and_options: BTreeMap<String, String>,
     tasks: Vec<String>,
     channels: Vec<String>,
@@ -20,6 +20,18 @@ pub(super) struct StoredRule {
     digest_ms: u64,
     created_ms: u64,
     revision: u64,
+}
+
+impl Serialize for Rule {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        StoredRule::from(self.clone()).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Rule {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        StoredRule::deserialize(deserializer).map(Self::from)
+    }
 }
 
 impl From<Rule> for StoredRule {
@@ -70,7 +82,19 @@ impl From<StoredRule> for Rule {
 }
 
 /// The stored form of [`Conditions`]. The `u8` holds bit flags, of which the lowest is `skipped`.
-pub(super) type StoredConditions = (Option<u32>, u8, Option<u64>, Option<u64>, Option<u64>);
+type StoredConditions = (Option<u32>, u8, Option<u64>, Option<u64>, Option<u64>);
+
+impl Serialize for Conditions {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        StoredConditions::from(*self).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Conditions {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        StoredConditions::deserialize(deserializer).map(Self::from)
+    }
+}
 
 impl From<Conditions> for StoredConditions {
     fn from(when: Conditions) -> Self {

@@ -156,5 +156,8 @@ fn the_state_is_frozen() {
         ],
     );
     check(&Phase::Running { at_ms: 5 }, &[&[3, 5]]);
-    assert_eq!(Facet::job(Some(Target([1; 16])), 2), Facet::Jobs(0x0101_0101_0101_0102));
+    assert_eq!(
+        IndexTerm::job(Some(Target([1; 16])), 2),
+        IndexTerm::Jobs(0x0101_0101_0101_0102)
+    );
 }

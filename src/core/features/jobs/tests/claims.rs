@@ -156,7 +156,9 @@ fn a_cancelled_job_holds_its_flow_while_it_reports_but_not_for_ever() {
         let sent = leader.send();
         leader.tell(by(1), sent, RUNNING);
         leader.apply_job(leader.cancelling(None).expect("it runs"));
-        while facets_of(&leader.state()).any(|facet| facet == Facet::job(None, 0)) && leader.now_ms < TIMEOUT {
+        while index_terms_of(&leader.state()).any(|index_term| index_term == IndexTerm::job(None, 0))
+            && leader.now_ms < TIMEOUT
+        {
             assert!(!keeps_reporting || leader.tell(by(1), sent, RUNNING).cancel);
             leader.pass(MINUTE);
         }

@@ -13,7 +13,10 @@ impl Leader {
     pub(super) fn ask(&mut self, intent: Intent) -> Result<Op<'static>, Rejection> {
         let (now_ms, key) = (
             self.now_ms,
-            self.state().answered.last().map_or(1, |last| last.request + 1),
+            self.state()
+                .idempotency_records
+                .last()
+                .map_or(1, |last| last.request + 1),
         );
         let request = Request {
             id: self.task.id.clone(),

@@ -428,7 +428,9 @@ fn each_running_job_of_a_task_is_counted_for_its_flow() {
     leader.run_now();
     leader.start();
     let places = |leader: &Leader| {
-        let has = |place| facets_of(&leader.state()).any(|facet| facet == Facet::job(Some(Target([1; 16])), place));
+        let has = |place| {
+            index_terms_of(&leader.state()).any(|index_term| index_term == IndexTerm::job(Some(Target([1; 16])), place))
+        };
         [0, 1, 2].map(has)
     };
     assert_eq!(places(&leader), [true, true, false]);

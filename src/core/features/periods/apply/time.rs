@@ -32,6 +32,6 @@ fn timestamp_ms(op: &Op<'_>) -> Option<u64> {
 fn latest_activity_ms(state: &TaskState) -> u64 {
     let outcome_ms = state.outcomes.last().map_or(0, |outcome| outcome.at_ms);
     let attempt_ms = state.attempts.last().map_or(0, |attempt| attempt.at_ms);
-    let request_ms = state.answered.last().map_or(0, |request| request.at_ms);
+    let request_ms = state.idempotency_records.last().map_or(0, |request| request.at_ms);
     outcome_ms.max(attempt_ms).max(request_ms)
 }

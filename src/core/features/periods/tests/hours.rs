@@ -15,7 +15,7 @@ use crate::features::periods::request::to_backfill;
 use crate::form::read;
 use crate::history::begin_current_rules;
 use crate::intent::{Condition, Decision, Intent, Moment, Rejection, Request, Undecided};
-use crate::op::{AttemptResult, FireRef, Op, Reply, Settle, Skipped};
+use crate::op::{AttemptResult, FireRef, Op, RecordAttempt, Reply, Skipped};
 use crate::reason::Reason;
 use crate::stored::{decode_state, encode_state};
 use crate::task::{FireKey, LiveFire, Outcome, TaskView};
@@ -194,7 +194,7 @@ impl Cluster {
             });
         }
 
-        Op::Settle(Settle {
+        Op::RecordAttempt(RecordAttempt {
             of: FireRef {
                 key: task.id.key(),
                 generation: self.group.group.generation,

@@ -14,7 +14,7 @@ use crate::form::read;
 use crate::intent::{Condition, Decision, Intent, Moment, Request};
 use crate::op::ledger::{Action, LedgerOp};
 use crate::op::{Op, Reply, Stamp};
-use crate::secondary_index::{Facet, WITH_UNFINISHED_PERIOD, facets_of};
+use crate::secondary_index::{IndexTerm, WITH_UNFINISHED_PERIOD, index_terms_of};
 use crate::stored::encode_state;
 use xcron_types::id::{TaskId, TaskKey};
 
@@ -108,8 +108,9 @@ fn an_unfinished_ledger_of_a_deleted_task_expires_only_before_the_marker() {
             at_ms: 2 * DUE_MS,
         });
         let Ok(state) = group.state(key());
-        let is_indexed =
-            state.map(|state| facets_of(&state).any(|facet| facet == Facet::Label(WITH_UNFINISHED_PERIOD)));
+        let is_indexed = state.map(|state| {
+            index_terms_of(&state).any(|index_term| index_term == IndexTerm::Label(WITH_UNFINISHED_PERIOD))
+        });
         assert_eq!(is_indexed, has_marker.then_some(true));
     }
 }

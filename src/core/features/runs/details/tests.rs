@@ -5,7 +5,7 @@ use crate::auxiliary::AuxRow;
 use crate::features::runs::output::{KeptOutput, OutputUsage};
 use crate::features::runs::testing;
 use crate::op::tracking::TrackingOp;
-use crate::op::{AttemptResult, Create, Delete, FireRef, Op, Replace, Reply, Settle, Skipped, Stamp};
+use crate::op::{AttemptResult, Create, Delete, FireRef, Op, RecordAttempt, Replace, Reply, Skipped, Stamp};
 use crate::reason::Reason;
 use crate::stored::encode_task;
 use crate::target::Target;
@@ -30,8 +30,8 @@ fn with_task() -> MemoryGroup {
     group
 }
 
-fn settle(attempt: u16, result: AttemptResult) -> Settle {
-    Settle {
+fn settle(attempt: u16, result: AttemptResult) -> RecordAttempt {
+    RecordAttempt {
         of: FireRef {
             key: KEY,
             generation: 1,
@@ -51,7 +51,7 @@ fn settle(attempt: u16, result: AttemptResult) -> Settle {
     }
 }
 
-fn responded(settle: Settle, body: &str) -> Op<'static> {
+fn responded(settle: RecordAttempt, body: &str) -> Op<'static> {
     let response = Captured::Response {
         status: 500,
         content_type: Some("a/b".to_owned()),
@@ -104,7 +104,7 @@ fn a_task_keeps_the_responses_of_its_newest_20_attempts_in_batches_of_any_size()
 #[test]
 fn an_attempt_without_a_captured_response_stores_nothing_more() {
     let (mut old, mut new) = (with_task(), with_task());
-    old.apply(Op::Settle(settle(1, AttemptResult::Delivered)));
+    old.apply(Op::RecordAttempt(settle(1, AttemptResult::Delivered)));
     new.apply(Op::Attempted(settle(1, AttemptResult::Delivered), None));
     assert_eq!((new.state_of(KEY), bodies(&new)), (old.state_of(KEY), vec![]));
 }
@@ -140,7 +140,7 @@ fn the_responses_expire_with_their_task() {
 fn an_attempt_that_is_not_recorded_does_not_replace_a_response() {
     let mut group = with_task();
     group.apply(responded(settle(1, RETRY), "first"));
-    let repeated = Settle {
+    let repeated = RecordAttempt {
         at_ms: 300,
         ..settle(1, RETRY)
     };
@@ -174,7 +174,7 @@ fn a_second_run_of_a_due_time_does_not_inherit_the_response_of_the_first() {
 fn the_bytes_of_an_attempt_with_its_response_are_frozen() {
     let bytes = |op| postcard::to_vec::<Op<'_>>(&op).expect("it encodes");
     // After its number, the operation has the bytes of the one that it replaces.
-    let old = bytes(Op::Settle(settle(1, RETRY)));
+    let old = bytes(Op::RecordAttempt(settle(1, RETRY)));
     let with = |end: &[u8]| [&[21], &old[1..], end].concat();
     assert_eq!(bytes(Op::Attempted(settle(1, RETRY), None)), with(&[0]));
     let response = b"\x01\x00\xf4\x03\x01\x03a/b\x02no\x01\x01\x02";

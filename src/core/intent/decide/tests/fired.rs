@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::apply::testing::MemoryGroup;
-use crate::op::{AttemptResult, Claim, FireRef, Settle, Skipped};
+use crate::op::{AttemptResult, Claim, FireRef, RecordAttempt, Skipped};
 use crate::reason::NoAnswer;
 use xcron_types::limits::{ATTEMPTS_KEPT, DELETE_PAGES_MAX, HISTORY_PAGE_OUTCOMES, OUTCOMES_KEPT};
 use xcron_types::tasks::Fired;
@@ -119,10 +119,10 @@ impl Leader {
     }
 
     /// The report of the next attempt. One that is not `OK` is retried.
-    fn report(&mut self, reason: Reason) -> Settle {
+    fn report(&mut self, reason: Reason) -> RecordAttempt {
         let (of, attempt) = self.next_attempt();
         let retry = AttemptResult::Retry { at_ms: self.now_ms };
-        Settle {
+        RecordAttempt {
             of,
             attempt,
             result: if reason == OK { AttemptResult::Delivered } else { retry },
@@ -136,7 +136,7 @@ impl Leader {
 
     pub(super) fn attempt(&mut self, reason: Reason) {
         let settle = self.report(reason);
-        assert_eq!(self.group.apply(Op::Settle(settle)), Reply::Done);
+        assert_eq!(self.group.apply(Op::RecordAttempt(settle)), Reply::Done);
     }
 
     fn claim(&mut self) {
@@ -221,7 +221,7 @@ fn a_response_counts_although_an_update_has_cancelled_its_run() {
     let mut leader = Leader::with_order();
     let late = leader.report(OK);
     leader.reschedule(DUE + HOUR);
-    assert_eq!(leader.group.apply(Op::Settle(late)), Reply::Repeat);
+    assert_eq!(leader.group.apply(Op::RecordAttempt(late)), Reply::Repeat);
     assert_eq!(leader.delete(), Fired::Yes);
 }
 

@@ -237,7 +237,7 @@ impl FlowNamespaces {
         if let Entry::Vacant(uncached) = self.by_flow.entry(flow) {
             budget.charge_task();
             // The state has a copy of the task's id, which is `None` only in tests.
-            if let Some(id) = store.state(task_of_flow)?.and_then(|state| state.extract.id) {
+            if let Some(id) = store.state(task_of_flow)?.and_then(|state| state.definition_summary.id) {
                 uncached.insert(id.namespace().to_owned());
             }
         }

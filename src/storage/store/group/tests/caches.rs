@@ -1,16 +1,16 @@
-//! Tests that the markers and facet counts that a group's store caches always agree with its rows.
+//! Tests that the markers and index counts that a group's store caches always agree with its rows.
 
 use std::ops::Range;
 
 use super::*;
 use crate::store::departure;
 use crate::store::testing::Failing;
-use xcron_core::apply::FacetChange;
+use xcron_core::apply::IndexChange;
 use xcron_core::history::begin_current_rules;
-use xcron_core::secondary_index::Facet;
+use xcron_core::secondary_index::IndexTerm;
 use xcron_types::limits::TARGET_ROWS_MAX;
 
-const TARGET: Facet = Facet::Target(7);
+const TARGET: IndexTerm = IndexTerm::Target(7);
 
 fn threads() -> Arc<dyn Blocking> {
     Arc::new(Threads::start().expect("threads"))
@@ -26,8 +26,8 @@ fn change_target(store: &GroupStore, numbers: Range<u64>, is_there: bool) {
     let mut changes = Changes::default();
     for number in numbers {
         let key = key_of(&format!("t{number}"));
-        changes.facets.push(FacetChange {
-            facet: TARGET,
+        changes.index_terms.push(IndexChange {
+            index_term: TARGET,
             key,
             is_there,
         });
@@ -36,7 +36,7 @@ fn change_target(store: &GroupStore, numbers: Range<u64>, is_there: bool) {
 }
 
 fn stored_count(store: &GroupStore) -> u64 {
-    store.facet_count(TARGET).expect("readable").tasks
+    store.index_count(TARGET).expect("readable").tasks
 }
 
 /// Installs a snapshot that has no marker, and in which [`TARGET`] has five tasks.
@@ -143,7 +143,7 @@ async fn a_common_target_is_counted_again_if_it_is_rare_in_a_snapshot() {
     let (store, _) = fixture.open();
     let too_many = TARGET_ROWS_MAX + 1;
     change_target(&store, 0..too_many, true);
-    // The writer adds a target to its common facets only in the following batch.
+    // The writer adds a target to its common index terms only in the following batch.
     change_target(&store, 0..1, false);
 
     let store = install_five_tasks(store).await;

@@ -203,7 +203,7 @@ fn a_run_that_does_not_start_is_late_once_and_recovers_when_it_is_delivered() {
     assert_eq!(inspect(&mut group, DUE + 60_000), []);
     assert_eq!(inspect(&mut group, DUE + 60_001), [Late]);
     assert_eq!(inspect(&mut group, DUE + HOUR), []);
-    let delivered = Settle {
+    let delivered = RecordAttempt {
         at_ms: DUE + 2 * HOUR,
         ..attempt(&group, "t", 200)
     };
@@ -214,14 +214,14 @@ fn a_run_that_does_not_start_is_late_once_and_recovers_when_it_is_delivered() {
 #[test]
 fn a_late_start_that_no_sweep_has_seen_is_reported_with_the_outcome() {
     let mut group = group_with(late(60_000), hourly());
-    let slow = Settle {
+    let slow = RecordAttempt {
         at_ms: DUE + 90_000,
         took_ms: Some(90_000),
         ..attempt(&group, "t", 200)
     };
     record(&mut group, slow);
     assert_eq!(take_kinds(&mut group), [], "it was slow, but not late");
-    let late = Settle {
+    let late = RecordAttempt {
         at_ms: DUE + HOUR + 90_010,
         ..attempt(&group, "t", 200)
     };
@@ -245,7 +245,7 @@ fn a_run_is_not_late_while_it_is_sent_or_paused_or_before_its_task_exists() {
         panic!("a create")
     };
     group.apply(Op::Create(Create { due_ms: 1, ..overdue }));
-    let at_creation = Settle {
+    let at_creation = RecordAttempt {
         at_ms: DUE - HOUR + 20,
         ..attempt(&group, "past", 200)
     };
@@ -297,7 +297,7 @@ fn a_slow_request_is_reported_when_it_ends() {
         ..Conditions::default()
     };
     let mut group = group_with(when, hourly());
-    let slow = Settle {
+    let slow = RecordAttempt {
         at_ms: DUE + 6_000,
         took_ms: Some(6_000),
         ..attempt(&group, "t", 500)

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::features::alerts::incidents::subject::Subject;
 use crate::features::alerts::incidents::trouble::{Stage, Trouble};
@@ -12,7 +12,7 @@ const TARGET_PREFIX: &str = "=target ";
 const ONLY_FOR_OPERATOR: &str = "=cluster";
 
 #[derive(Serialize, Deserialize)]
-pub(super) struct StoredTrouble {
+struct StoredTrouble {
     subject: Subject,
     label: String,
     last_event: String,
@@ -28,6 +28,18 @@ pub(super) struct StoredTrouble {
     members: BTreeMap<String, String>,
     severity: u64,
     failing_since_ms: Option<u64>,
+}
+
+impl Serialize for Trouble {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        StoredTrouble::from(self.clone()).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Trouble {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        StoredTrouble::deserialize(deserializer).map(Self::from)
+    }
 }
 
 impl From<Trouble> for StoredTrouble {

@@ -7,13 +7,13 @@ use crate::history::Violation;
 use crate::invariants::facts::Run;
 use crate::invariants::view::GroupView;
 use xcron_core::features::calendars::CalendarId;
-use xcron_core::secondary_index::{Facet, flow, id_text, label, owner, periodic};
+use xcron_core::secondary_index::{IndexTerm, flow, id_text, label, owner, periodic};
 use xcron_core::task::{Life, LiveFire, Phase, Task as StoredTask, TaskState, Trigger};
 
 /// The invariant.
-pub const NAME: &str = "I29 facets match tasks";
+pub const NAME: &str = "I29 index terms match tasks";
 
-/// Kinds of facets, as stored.
+/// Kinds of index terms, as stored.
 const LABEL: u8 = 1;
 const TARGET: u8 = 2;
 const FAILED: u8 = 3;
@@ -52,11 +52,11 @@ fn wrong(view: &GroupView) -> Option<String> {
             "the id {id} is in the index, or among the tasks, and not in both"
         ));
     }
-    let facets = view.tasks.iter().flat_map(|(key, (spec, state))| {
-        let own = facets(spec.as_ref(), state).into_iter();
+    let index_terms = view.tasks.iter().flat_map(|(key, (spec, state))| {
+        let own = index_terms(spec.as_ref(), state).into_iter();
         own.map(|(kind, value)| (kind, value, *key))
     });
-    let mut wanted: BTreeSet<_> = facets.collect();
+    let mut wanted: BTreeSet<_> = index_terms.collect();
     let mut counts: BTreeMap<(u8, u64), u64> = BTreeMap::new();
     for (kind, value, _) in wanted
         .iter()
@@ -65,77 +65,80 @@ fn wrong(view: &GroupView) -> Option<String> {
         *counts.entry((*kind, *value)).or_default() += 1;
     }
     let (common, stored): (BTreeMap<_, _>, BTreeMap<_, _>) =
-        view.facet_counts.iter().partition(|(_, (_, is_common))| *is_common);
-    let stored = stored.into_iter().map(|(facet, (tasks, _))| (facet, tasks)).collect();
-    counts.retain(|facet, _| !common.contains_key(facet));
+        view.index_counts.iter().partition(|(_, (_, is_common))| *is_common);
+    let stored = stored
+        .into_iter()
+        .map(|(index_term, (tasks, _))| (index_term, tasks))
+        .collect();
+    counts.retain(|index_term, _| !common.contains_key(index_term));
     if counts != stored {
         return Some(format!(
-            "there are {counts:?} tasks with these facets, and {stored:?} are counted"
+            "there are {counts:?} tasks with these index terms, and {stored:?} are counted"
         ));
     }
     wanted
         .retain(|(kind, value, _)| ![PENDING, JOBS, CALENDAR].contains(kind) && !common.contains_key(&(*kind, *value)));
-    let differ = wanted.symmetric_difference(&view.facets).next();
+    let differ = wanted.symmetric_difference(&view.index_terms).next();
     differ.map(|(kind, value, key)| {
-        let side = if view.facets.contains(&(*kind, *value, *key)) {
+        let side = if view.index_terms.contains(&(*kind, *value, *key)) {
             "has no reason"
         } else {
             "is missing"
         };
-        format!("the row of facet {kind} {value:x} of {key:02x?} {side}")
+        format!("the row of index term {kind} {value:x} of {key:02x?} {side}")
     })
 }
 
-fn facets(spec: Option<&StoredTask>, state: &TaskState) -> BTreeSet<(u8, u64)> {
+fn index_terms(spec: Option<&StoredTask>, state: &TaskState) -> BTreeSet<(u8, u64)> {
     if state.life == Life::Deleted {
         return BTreeSet::new();
     }
     let target = state.target.0.first_chunk().expect("a target has 16 bytes");
     let labels = spec.iter().flat_map(|spec| &spec.definition.labels);
-    let mut facets: BTreeSet<_> = labels.map(|(name, value)| (LABEL, label(name, value))).collect();
+    let mut index_terms: BTreeSet<_> = labels.map(|(name, value)| (LABEL, label(name, value))).collect();
     let other_namespace = spec.and_then(|spec| spec.id.other_namespace());
-    facets.extend(other_namespace.map(|name| (LABEL, label("", name))));
+    index_terms.extend(other_namespace.map(|name| (LABEL, label("", name))));
     let own_flow = spec.and_then(|spec| spec.definition.flow.as_deref());
-    facets.extend(own_flow.map(|name| (LABEL, flow(name))));
+    index_terms.extend(own_flow.map(|name| (LABEL, flow(name))));
     if let Some((spec, used)) = spec.and_then(|spec| Some((spec, spec.definition.bounds.calendar.as_ref()?))) {
         let calendar = CalendarId::of(spec.id.namespace(), &used.name);
-        facets.insert((LABEL, calendar.label()));
+        index_terms.insert((LABEL, calendar.label()));
         for counted in [calendar.users(), calendar.users_as_of(state.calendar_ms)] {
-            if let (Facet::Calendar(value), Life::Pending) = (counted, state.life) {
-                facets.insert((CALENDAR, value));
+            if let (IndexTerm::Calendar(value), Life::Pending) = (counted, state.life) {
+                index_terms.insert((CALENDAR, value));
             }
         }
     }
-    facets.extend(
+    index_terms.extend(
         spec.and_then(|spec| spec.definition.owner.as_deref())
             .map(|name| (LABEL, owner(name))),
     );
     let is_periodic = spec.is_some_and(|spec| spec.definition.schedule.is_periodic());
-    facets.extend(is_periodic.then(|| (LABEL, periodic())));
+    index_terms.extend(is_periodic.then(|| (LABEL, periodic())));
     let delay_ms = spec.and_then(|spec| spec.definition.schedule.fixed_delay_ms());
-    facets.extend(delay_ms.map(|_| (LABEL, xcron_core::secondary_index::WITH_FIXED_DELAY)));
-    // I45 has nothing open or waiting at the end, so no other facet of a ledger may be left.
-    facets.extend(
+    index_terms.extend(delay_ms.map(|_| (LABEL, xcron_core::secondary_index::WITH_FIXED_DELAY)));
+    // I45 has nothing open or waiting at the end, so no other index term of a ledger may be left.
+    index_terms.extend(
         state
             .ledger
             .iter()
             .map(|_| (LABEL, xcron_core::secondary_index::WITH_PERIOD)),
     );
-    facets.extend(state.pause.iter().map(|_| (PAUSED, 0)));
-    facets.insert((TARGET, u64::from_be_bytes(*target)));
+    index_terms.extend(state.pause.iter().map(|_| (PAUSED, 0)));
+    index_terms.insert((TARGET, u64::from_be_bytes(*target)));
     let failures = state.open_failures();
-    facets.extend(
+    index_terms.extend(
         failures
             .iter()
             .map(|failure| (FAILED_AT, failure.range_ms.unwrap_or(failure.outcome.at_ms))),
     );
     let namespace = spec.map_or("default", |spec| spec.id.namespace());
-    facets.extend((state.life == Life::Pending).then(|| (PENDING, label("", namespace))));
+    index_terms.extend((state.life == Life::Pending).then(|| (PENDING, label("", namespace))));
     let is_failed = failures
         .iter()
         .any(|failure| !failure.is_being_retried || failure.range_ms.is_some());
-    facets.extend(is_failed.then_some((FAILED, 0)));
-    facets.extend(state.live.iter().any(LiveFire::is_running).then_some((RUNNING, 0)));
+    index_terms.extend(is_failed.then_some((FAILED, 0)));
+    index_terms.extend(state.live.iter().any(LiveFire::is_running).then_some((RUNNING, 0)));
     // Each running or stopping job counts for its flow and for all flows. The last byte tells the jobs of one task apart.
     let flow = u64::from_be_bytes(
         *state
@@ -146,9 +149,9 @@ fn facets(spec: Option<&StoredTask>, state: &TaskState) -> BTreeSet<(u8, u64)> {
     );
     let running = state.live.iter().filter(|live| live.is_running());
     for (place, ()) in (0..).zip(running.map(drop).chain(state.tracking.holders().map(drop))) {
-        facets.extend([(JOBS, flow & !0xff | place), (JOBS, place)]);
+        index_terms.extend([(JOBS, flow & !0xff | place), (JOBS, place)]);
     }
     let is_retrying = |live: &LiveFire| matches!(live.phase, Phase::Retrying { .. });
-    facets.extend(state.live.iter().any(is_retrying).then_some((RETRYING, 0)));
-    facets
+    index_terms.extend(state.live.iter().any(is_retrying).then_some((RETRYING, 0)));
+    index_terms
 }

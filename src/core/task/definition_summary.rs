@@ -11,7 +11,7 @@ use xcron_types::id::TaskId;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[expect(clippy::struct_excessive_bools, reason = "they are independent")]
-pub struct Extract {
+pub struct DefinitionSummary {
     /// Lists find the task by it. `None` only in tests.
     pub id: Option<TaskId>,
     /// The hashes by which lists find the task: of its labels, its flow, its namespace and its kind (`core/secondary_index.rs`).

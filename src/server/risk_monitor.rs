@@ -1,5 +1,5 @@
 //! Warns of failures before they happen: tasks whose callbacks go to a host that this node's settings block, and a TLS
-//! certificate that expires soon. `foresight/clients.rs` watches the clients' tokens and creates.
+//! certificate that expires soon. `risk_monitor/clients.rs` watches the clients' tokens and creates.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -10,7 +10,7 @@ use parking_lot::Mutex;
 
 use xcron_cluster::raft::{Group, Groups};
 use xcron_core::apply::{TimerKind, View};
-use xcron_core::secondary_index::{self, Facet};
+use xcron_core::secondary_index::{self, IndexTerm};
 use xcron_core::target::Target;
 use xcron_core::task::{Life, Task};
 use xcron_outbound::deliver::Deliver;
@@ -38,7 +38,7 @@ const DAY_SECS: u64 = 86_400;
 const RENEW_FILE: &str = "Renew the one in tls_cert_file";
 
 #[derive(Debug, Default)]
-pub struct Foresight {
+pub struct RiskMonitor {
     deliver: Option<Arc<dyn Deliver>>,
     /// This node's rules for callback targets. `None` if its settings block nothing.
     pub(crate) target_rules: Option<TargetRules>,
@@ -136,7 +136,7 @@ pub(crate) fn blocked_text(host: &str, language: Language) -> String {
         .into()
 }
 
-impl Foresight {
+impl RiskMonitor {
     pub(crate) fn new(deliver: Arc<dyn Deliver>, target_rules: TargetRules, is_set_up: bool) -> Self {
         Self {
             deliver: Some(deliver),
@@ -353,8 +353,8 @@ fn scan_recurring_tasks(
     let store = group.store();
 
     // Recurring tasks are indexed under an internal label.
-    let recurring_index = Facet::Label(secondary_index::periodic());
-    let Some(rows) = store.with_facet_bounded(recurring_index, &cursor.recurring, RECURRING_ROWS)? else {
+    let recurring_index = IndexTerm::Label(secondary_index::periodic());
+    let Some(rows) = store.with_index_term_bounded(recurring_index, &cursor.recurring, RECURRING_ROWS)? else {
         // `None` means that the group has too many recurring tasks to index them. The scan by due time finds them.
         return Ok(());
     };
