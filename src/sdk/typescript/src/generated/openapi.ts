@@ -3564,8 +3564,6 @@ export interface components {
             activity?: components["schemas"]["FlowActivity"] | null;
             /** @description The flow's limit on concurrent callbacks. */
             concurrency: number | null;
-            /** @description True if this flow's limits and pause also apply to the flows `NAME:HANDLER`, and busy responses use up no attempts. Present only when you get the flow `timers-HASH` by its name. */
-            handler_flows?: boolean | null;
             /** @description The limits inferred from the target's responses. Present only in a list with `activity=true`, for a target that has responded recently. */
             learned?: components["schemas"]["LearnedLimits"] | null;
             /** @description The flow's name: the `flow` field of its tasks, or the callback's scheme, host and port for tasks without that field. */

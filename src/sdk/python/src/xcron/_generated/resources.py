@@ -218,9 +218,6 @@ class Flow(TypedDict):
     """The flow's current load. Present only in a list with `activity=true`."""
     concurrency: int | None
     """The flow's limit on concurrent callbacks."""
-    handler_flows: NotRequired[bool | None]
-    """True if this flow's limits and pause also apply to the flows `NAME:HANDLER`, and busy responses use up no
-    attempts. Present only when you get the flow `timers-HASH` by its name."""
     learned: NotRequired[LearnedLimits | None]
     """The limits inferred from the target's responses. Present only in a list with `activity=true`, for a target
     that has responded recently."""
