@@ -12,7 +12,7 @@
 //! | `ApplyRule::KeepLedgers` | 0.4.0 | A period ledger has no metadata, and is discarded when its task loses `period` |
 //! | `ApplyRule::KeepCauses` | 0.5.0 | The response that explains an open failure is evicted like any other |
 //! | `ApplyRule::KeepWork` | 0.7.0 | Open failures are forgotten after a time, or when there are many. Lost runs leave no failure. A late extension of a calendar counts only from its time. A running job ignores the heartbeat that a later report declares. A task with an owner expires while its schedule has runs left. A finished task expires before the end of its `history`. Missed periods are never in doubt. The list of runs does not record repairs |
-//! | `ApplyRule::FindFailures` | 0.8.0 | A job's late doubt, and a restored cluster's adoption of a job, overlook the run's failure unless it is a recent one. A late success overlooks it in a page of ranges. Dropping a retry whose work is done also drops the retries that wait for room |
+//! | `ApplyRule::FindFailures` | 0.8.0 | A job's late doubt, and a restored cluster's adoption of a job, overlook the run's failure unless it is a recent one. A late success overlooks it in a page of ranges. A late doubt does not stop a queued retry. Dropping a retry whose work is done also drops the retries that wait for room |
 //!
 //! Every leader turns the rules of the previous release on in its [first entry](first_entry_of_leader), and the last
 //! rule as soon as every node knows it. Code that applies entries asks `Batch::follows`. A leader of 0.6.0 turned its

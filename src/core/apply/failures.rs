@@ -5,7 +5,7 @@ use crate::apply::fire::{cancel, conclude, finish_if_done};
 use crate::apply::{Batch, Tally, View};
 use crate::history::ApplyRule;
 use crate::reason::Reason;
-use crate::task::{FireKey, Life, LiveFire, Outcome, RunRef, TaskState, Verdict};
+use crate::task::{FireKey, Life, LiveFire, Outcome, Phase, RunRef, TaskState, Verdict};
 use crate::template::uses_last_success;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::FAILED_MS_MAX;
@@ -79,10 +79,11 @@ impl<V: View> Batch<'_, V> {
                 // The retry was cancelled or skipped. Had it failed, it would have been added to the list when it ended.
                 state.failures.open(outcome);
 
-                // Whoever cancels a retry does not want the waiting ones to take its place. But if its run is resolved,
-                // xcron has cancelled it as unnecessary.
-                let is_unnecessary = knows_own_cancels && state.tracking.is_resolved(outcome.run());
-                if outcome.verdict == Verdict::Cancelled && !is_unnecessary {
+                // Whoever cancels a retry does not want the waiting ones to take its place. But if its run is resolved or in
+                // doubt, xcron itself has cancelled it.
+                let is_own_cancel =
+                    knows_own_cancels && (outcome.has_reported_doubt || state.tracking.is_resolved(outcome.run()));
+                if outcome.verdict == Verdict::Cancelled && !is_own_cancel {
                     state.failures.cancel_requested_retries();
                 }
 
@@ -168,6 +169,38 @@ impl<V: View> Batch<'_, V> {
         if let Some(failure) = earlier_outcome.filter(needs_recovery_alert) {
             self.raise_late_success(key, &failure, at_ms, reason)?;
         }
+        Ok(())
+    }
+
+    /// Cancels the queued manual retry of `run`, because whoever asked for it did not know that the work may be done.
+    /// The retry's outcome becomes the open failure, and is in doubt.
+    pub(crate) fn cancel_retry_of_doubtful_run(
+        &mut self,
+        key: TaskKey,
+        run: RunRef,
+        at_ms: u64,
+    ) -> Result<(), V::Error> {
+        let (loaded, metrics) = self.load_task(key)?;
+        let Some(state) = &mut loaded.state else { return Ok(()) };
+
+        let was_known = state
+            .open_failures()
+            .get(run)
+            .is_some_and(|failure| failure.outcome.has_reported_doubt);
+        let is_unsent_retry = |live: &&LiveFire| {
+            live.fire.trigger.is_redrive() && state.run(live.fire) == run && matches!(live.phase, Phase::Queued { .. })
+        };
+        let Some(&retry) = state.live.iter().find(is_unsent_retry).filter(|_| !was_known) else {
+            return Ok(());
+        };
+
+        cancel_queued_retry(state, retry.fire, at_ms, metrics);
+        if let Some(cancelled) = state.outcomes.iter_mut().rfind(|outcome| outcome.fire == retry.fire) {
+            cancelled.has_reported_doubt = true;
+        }
+
+        // The dispatcher may be about to send the retry.
+        loaded.refresh_dispatcher();
         Ok(())
     }
 

@@ -84,7 +84,6 @@ pub enum Rejection {
         "a task with this id has had runs in this cluster, and lacks the export's unfinished runs or open failures: change the id in its line to import it beside that one"
     )]
     LacksImportedRuns,
-    /// Only a leader of the previous release replies so, until it sees its own upgrade as complete.
     #[error("this needs every node to run the same release: complete the upgrade, remove allow_downgrade, then retry")]
     NotUpgraded,
 }

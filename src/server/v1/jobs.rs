@@ -24,6 +24,7 @@ use crate::{ApiState, Shared};
 use xcron_cluster::router::jobs::{CancelRuns, JobCalls};
 use xcron_cluster::router::{Failed, NotDone};
 use xcron_core::intent::Condition;
+use xcron_core::intent::Rejection;
 use xcron_core::op::job::JobTicket;
 use xcron_core::op::tracking::ReportSender;
 use xcron_core::task::{Definition, HIDDEN, StoredReport};
@@ -334,6 +335,9 @@ fn failed_report_error(failed: Failed) -> ApiError {
             Code::Unavailable,
             format!("the report was not stored: {cause}. Try again"),
         ),
+        Failed::Rejected(rejection @ Rejection::NotUpgraded) => {
+            ApiError::new(Code::Unavailable, format!("the report was not stored: {rejection}"))
+        }
         _ => ApiError::new(Code::Unknown, format!("{MAYBE_STORED}. {SAFE_TO_RESEND}")),
     }
 }

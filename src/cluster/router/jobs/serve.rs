@@ -14,6 +14,7 @@ use xcron_core::apply::View;
 use xcron_core::features::jobs::ruling::{ReportDecision, decide_claimed};
 use xcron_core::features::jobs::{decide_cancel, response};
 use xcron_core::features::periods::retired::decide_result;
+use xcron_core::history::has_current_rules;
 use xcron_core::intent::Rejection;
 use xcron_core::op::job::{JobOp, JobTicket};
 use xcron_core::op::tracking::{ReportSender, RuledReport, TrackingOp};
@@ -286,7 +287,13 @@ impl Replicas {
         // The rules have no access to the store. They call this only if the job has ended, to check for an earlier late
         // report.
         let read_late_report = |attempt: AttemptKey| stored_late_report(group, ticket.key, attempt);
-        decide_claimed(view, (ticket, sender), report, defaults, read_late_report)
+        let decision = decide_claimed(view, (ticket, sender), report, defaults, read_late_report)?;
+
+        // The job repeats a refused report, whereas an accepted one would be lost.
+        if decision.needs_current_rules && !has_current_rules(group.store().as_ref())? {
+            return Err(Refusal::Rejected(Rejection::NotUpgraded));
+        }
+        Ok(decision)
     }
 
     /// Prepares a `received` report for storage: sets its time, and redacts the task's secrets from its texts. If the

@@ -155,6 +155,9 @@ impl<V: View> Batch<'_, V> {
 
     /// Marks a run as in doubt, because its worker reports that it cannot tell whether the work was done.
     fn mark_run_in_doubt(&mut self, report: &RuledReport) -> Result<(), V::Error> {
+        if self.follows(ApplyRule::FindFailures)? {
+            self.cancel_retry_of_doubtful_run(report.ticket.key, report.ticket.run(), report.at_ms)?;
+        }
         let (loaded, metrics) = self.load_task(report.ticket.key)?;
         let Some(state) = &mut loaded.state else { return Ok(()) };
 

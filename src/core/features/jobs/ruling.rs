@@ -20,6 +20,8 @@ pub struct ReportDecision {
     pub op: Option<RuledReport>,
     /// The response to send once `op` is applied. `None` means that the leader must decide again after applying `op`.
     pub response: Option<ReportResponse>,
+    /// Whether `op` would lose the report's doubt in a group without the [current rules](crate::history).
+    pub needs_current_rules: bool,
 }
 
 /// The task's record of one worker's work on a run.
@@ -61,8 +63,15 @@ pub fn decide_claimed<E>(
     let response = claim_response(state, &ticket, sender, report, ruling);
     let needs_log_entry = store_op.is_some() || changes_workers_or_failures(state, &ticket, sender, report, ruling);
     if !needs_log_entry {
-        return Ok(ReportDecision { op: None, response });
+        return Ok(ReportDecision {
+            op: None,
+            response,
+            needs_current_rules: false,
+        });
     }
+
+    let is_late_doubt =
+        matches!(ruling, ReportKind::Late(_)) && sender.is_in_doubt && report.has_succeeded != Some(true);
 
     // This report may finish the task and leave a failed run, so use the longer retention for tasks with failures.
     let may_have_failures = true;
@@ -79,6 +88,7 @@ pub fn decide_claimed<E>(
     Ok(ReportDecision {
         op: Some(log_entry),
         response,
+        needs_current_rules: is_late_doubt && is_failure_beyond_recent(state, &ticket),
     })
 }
 
@@ -186,6 +196,15 @@ fn changes_open_failure(state: &TaskState, ticket: &JobTicket, sender: ReportSen
     match failures.get(ticket.run()) {
         Some(failure) => has_succeeded || !failure.outcome.has_reported_doubt,
         // Applying the report searches the unlisted failures.
+        None => failures.count_unlisted() > 0,
+    }
+}
+
+/// Whether the ticket's run may have an open failure that is not the recent outcome of the ticket's own fire.
+fn is_failure_beyond_recent(state: &TaskState, ticket: &JobTicket) -> bool {
+    let failures = state.open_failures();
+    match failures.get(ticket.run()) {
+        Some(failure) => failure.range_ms.is_some() || failure.is_being_retried || failure.outcome.fire != ticket.fire,
         None => failures.count_unlisted() > 0,
     }
 }

@@ -4,6 +4,7 @@
 mod long;
 
 use super::*;
+use crate::features::jobs::ruling::decide_claimed;
 use crate::history::begin_current_rules;
 use crate::op::tracking::{LostRuns, ReportSender, TrackingOp};
 use crate::task::OpenFailure;
@@ -210,6 +211,35 @@ fn a_late_success_drops_only_its_own_queued_retry() {
     let state = leader.state();
     let retried = state.open_failures().iter().filter(|failure| failure.is_being_retried);
     assert_eq!((leader.failure_of(lost[3]), retried.count()), (None, lost.len() - 1));
+}
+
+#[test]
+fn a_late_doubt_stops_only_its_own_queued_retry() {
+    let mut leader = dated_job(begin_current_rules());
+    let lost = leader.lose(0..REPLAYS_MAX as u64 + 5);
+    for sent in &lost {
+        leader.retry(leader.failure_of(*sent).expect("it is open"));
+    }
+
+    leader.tell(IN_DOUBT, lost[3], FAILED);
+    let state = leader.state();
+    let stopped = state.open_failures().iter().filter(|failure| !failure.is_being_retried);
+    let stopped = stopped.map(|failure| (failure.outcome.run(), failure.outcome.is_in_doubt()));
+    assert_eq!(Vec::from_iter(stopped), [(lost[3].run(), true)]);
+}
+
+#[test]
+fn only_a_doubt_that_older_rules_would_lose_needs_the_current_ones() {
+    let mut leader = dated_job(begin_current_rules());
+    let old = leader.fail_beyond_recent();
+    let recent = leader.end_next_run(FAILED);
+
+    let needs = [(old, IN_DOUBT), (recent, IN_DOUBT), (old, PLAIN)].map(|sent_by| {
+        let no_late_report = |_| Ok::<_, Infallible>(None);
+        let Ok(decision) = decide_claimed(&leader.view(), sent_by, &leader.said(FAILED), DEFAULTS, no_late_report);
+        decision.needs_current_rules
+    });
+    assert_eq!(needs, [true, false, false]);
 }
 
 #[test]

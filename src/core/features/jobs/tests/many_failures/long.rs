@@ -70,11 +70,14 @@ impl Model {
         if kind == 5 {
             self.leader.tell(PLAIN, sent, SUCCEEDED);
             self.open.remove(&due_ms);
-        } else if self.open[&due_ms].is_being_retried {
-            // The other actions wait for the retry's outcome.
         } else if kind == 6 {
             self.leader.tell(IN_DOUBT, sent, FAILED);
-            self.open.entry(due_ms).or_default().is_in_doubt = true;
+            let open = self.open.entry(due_ms).or_default();
+            // Whoever retries a run that is in doubt already has accepted the risk.
+            open.is_being_retried &= open.is_in_doubt;
+            open.is_in_doubt = true;
+        } else if self.open[&due_ms].is_being_retried {
+            // The other actions wait for the retry's outcome.
         } else if kind == 7 {
             self.leader.tell(OF_OLD_CLUSTER, sent, SUCCEEDED);
             self.open.remove(&due_ms);
