@@ -100,7 +100,7 @@ async fn a_renamed_task_must_begin_after_the_last_closed_hour() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn hours_are_refused_during_an_upgrade() {
+async fn hours_are_accepted_during_an_upgrade() {
     let place = Place::new();
     let node = place.node().argument("--allow-downgrade").start().await;
     let mut task = hourly("UTC");
@@ -110,7 +110,7 @@ async fn hours_are_refused_during_an_upgrade() {
         .client()
         .request(Method::PUT, "/v1/tasks/t", task.to_string())
         .await;
-    says(&reply.expect("a response").text(), "complete the upgrade");
+    says(&reply.expect("a response").text(), r#""revision":1"#);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -136,7 +136,7 @@ async fn operations() {
     let api = format!("http://{}", node.address());
     let mut example = Example::new("doc/operate/cluster.md", &api).await;
     example.replace("127.0.0.1:18733", &node.address().to_string());
-    example.replace("0.7.0", env!("CARGO_PKG_VERSION"));
+    example.replace("0.8.0", env!("CARGO_PKG_VERSION"));
     example.ignore(&["9b72398b797da846630cd64ca4b556b5", "3a6cff06a47741ac", "tzdata 2026f"]);
     example.check().await;
 }

@@ -313,12 +313,12 @@ async fn a_flow_resumes_by_itself_after_the_node_that_paused_it_has_died() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_end_is_refused_until_the_upgrade_is_complete() {
+async fn an_end_is_accepted_during_an_upgrade() {
     let place = Place::new();
     let node = place.node().argument("--allow-downgrade").start().await;
     let body = json!({"until": Timestamp::from_millis(wall_ms() + 600_000)}).to_string();
 
     let reply = node.client().request(Method::POST, "/v1/flows/f/pause", body).await;
-    assert!(reply.expect("it answers").text().contains("complete the upgrade"));
+    assert!(reply.expect("it answers").status.is_success());
     node.terminate().await;
 }
