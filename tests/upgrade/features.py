@@ -14,13 +14,17 @@ numbers = itertools.count()
 
 
 class Receiver(http.server.ThreadingHTTPServer):
-    """Accepts every callback, and keeps its body by the task's id."""
+    """Accepts every callback, and keeps its body by the task's id. It accepts long jobs too, and keeps their report URLs."""
 
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_POST(self):
             body = self.rfile.read(int(self.headers["content-length"]))
             self.server.bodies[self.headers["xcron-task-id"]] = json.loads(body)
-            self.send_response(204)
+            report_url = self.headers["xcron-report-url"]
+            if report_url:
+                self.server.report_urls.append(report_url)
+            self.send_response(202 if report_url else 204)
+            self.send_header("content-length", "0")
             self.end_headers()
 
         def log_message(self, *_):
@@ -30,6 +34,7 @@ class Receiver(http.server.ThreadingHTTPServer):
         super().__init__(("127.0.0.1", 0), self.Handler)
         self.url = f"http://127.0.0.1:{self.server_port}/"
         self.bodies = {}
+        self.report_urls = []
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
 
@@ -124,11 +129,21 @@ FEATURES = [
 ]
 
 
+def use(feature, api, receiver):
+    """Starts again with another team if a write's outcome is unknown, as it may be while leaderships move."""
+    for tries_left in reversed(range(3)):
+        try:
+            return feature(Team(api, receiver))
+        except OSError as error:
+            if tries_left == 0 or not str(error).endswith("504"):
+                raise
+
+
 def use_features(apis, receiver):
     """Uses each feature through each node, and leaves no pending task behind."""
     for api in apis:
         for feature in FEATURES:
-            feature(Team(api, receiver))
+            use(feature, api, receiver)
 
         audit = json.loads(call(api, "/v1/audit?page_size=1"))
         assert not audit.get("missing_nodes"), audit

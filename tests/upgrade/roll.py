@@ -3,7 +3,8 @@
 
 All the while, the previous release's own SDKs place orders and jobs. While releases are mixed, a node of each is killed.
 Each order and job must be done once, and the replicas must be intact. After each restart, every node must accept
-the newest features of the previous release (features.py).
+the newest features of the previous release (features.py). A report that needs the new apply rule must wait for the
+end of the upgrade (late_reports.py).
 
 Needs the tools that scripts/sdk-python.sh and scripts/sdk-typescript.sh install in the target folder.
 """
@@ -21,6 +22,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[2] / "scripts"))
 from benchmarks.node import ROOT
 from benchmarks.trial import Trial, call, free_address, until
 from features import Receiver, use_features
+from late_reports import TimedOutJobs
 
 TOOLS = Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")).resolve()
 PYTHON = TOOLS / "sdk-python/venv/bin/python"
@@ -92,6 +94,7 @@ def roll(trial, released, program):
     until((trial.folder / "events").exists, tries=600, what="the shops have started")
     carry_load(trial, shops, "previous release")
     receiver = Receiver()
+    jobs = TimedOutJobs(trial.apis[0], receiver)
 
     def restart(index, stage, *command):
         trial.nodes[index] = replace(trial, trial.nodes[index], *command)
@@ -111,6 +114,7 @@ def roll(trial, released, program):
     kill(0)
     verify(trial, program)
     restart(2, "upgraded", program, ALLOW_DOWNGRADE)
+    jobs.expect_refusal()
 
     for index in range(3):
         restart(index, "downgraded", released)
@@ -118,6 +122,7 @@ def roll(trial, released, program):
 
     for index in range(3):
         restart(index, "upgraded for good", program)
+    jobs.expect_doubt_to_count()
     replace(trial, worker, program)
     carry_load(trial, shops, "worker upgraded")
 
