@@ -46,14 +46,22 @@ macro_rules! releases {
 }
 
 releases! {
-    the_rows_of_d25d430_keep_their_bytes: "d25d430",
-    the_rows_of_0742030_keep_their_bytes: "0742030",
-    the_rows_of_7924237_keep_their_bytes: "7924237",
-    the_rows_of_359c0a0_keep_their_bytes: "359c0a0",
-    the_rows_of_3fa4523_keep_their_bytes: "3fa4523",
-    the_rows_of_4d078a7_keep_their_bytes: "4d078a7",
-    the_rows_of_b9174d4_keep_their_bytes: "b9174d4",
     the_rows_of_6b0957a_keep_their_bytes: "6b0957a",
+}
+
+/// These replay the same logs as `digests.rs`, which takes too long to do twice in the gate.
+mod campaign {
+    use super::rows_keep_their_bytes;
+
+    releases! {
+        the_rows_of_d25d430_keep_their_bytes: "d25d430",
+        the_rows_of_0742030_keep_their_bytes: "0742030",
+        the_rows_of_7924237_keep_their_bytes: "7924237",
+        the_rows_of_359c0a0_keep_their_bytes: "359c0a0",
+        the_rows_of_3fa4523_keep_their_bytes: "3fa4523",
+        the_rows_of_4d078a7_keep_their_bytes: "4d078a7",
+        the_rows_of_b9174d4_keep_their_bytes: "b9174d4",
+    }
 }
 
 async fn rows_keep_their_bytes(release: &str) {
