@@ -1,5 +1,5 @@
 # For `promtool test rules`. Node a has the fault; b is healthy and c is idle.
-rule_files: [../../../scripts/deploy/alerts.yml]
+rule_files: [../../../../scripts/deploy/alerts.yml]
 evaluation_interval: 1m
 tests:
   - name: server errors of either API, but no errors of clients
