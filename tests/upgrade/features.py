@@ -129,21 +129,11 @@ FEATURES = [
 ]
 
 
-def use(feature, api, receiver):
-    """Starts again with another team if a write's outcome is unknown, as it may be while leaderships move."""
-    for tries_left in reversed(range(3)):
-        try:
-            return feature(Team(api, receiver))
-        except OSError as error:
-            if tries_left == 0 or not str(error).endswith("504"):
-                raise
-
-
 def use_features(apis, receiver):
     """Uses each feature through each node, and leaves no pending task behind."""
     for api in apis:
         for feature in FEATURES:
-            use(feature, api, receiver)
+            feature(Team(api, receiver))
 
         audit = json.loads(call(api, "/v1/audit?page_size=1"))
         assert not audit.get("missing_nodes"), audit
