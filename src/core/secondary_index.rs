@@ -34,13 +34,13 @@ pub enum IndexTerm {
     FailedAt(u64),
     /// It is paused.
     Paused,
-    /// It is pending, in this namespace ([`IndexTerm::pending`]). Only counted.
+    /// The task is pending, in this namespace ([`IndexTerm::pending`]). Only counted.
     Pending(u64),
     /// A long job of it is running.
     Running,
     /// A run of it waits for its next attempt.
     Retrying,
-    /// It has a running job with this flow and place ([`IndexTerm::job`]). Only counted.
+    /// The task has a running job with this flow and place ([`IndexTerm::job`]). Only counted.
     Jobs(u64),
     /// It is pending, and follows a calendar ([`crate::features::calendars::CalendarId::users`]). Only counted.
     Calendar(u64),

@@ -187,10 +187,14 @@ impl<V: View> Batch<'_, V> {
             .open_failures()
             .get(run)
             .is_some_and(|failure| failure.outcome.has_reported_doubt);
+        if was_known {
+            return Ok(());
+        }
+
         let is_unsent_retry = |live: &&LiveFire| {
             live.fire.trigger.is_redrive() && state.run(live.fire) == run && matches!(live.phase, Phase::Queued { .. })
         };
-        let Some(&retry) = state.live.iter().find(is_unsent_retry).filter(|_| !was_known) else {
+        let Some(&retry) = state.live.iter().find(is_unsent_retry) else {
             return Ok(());
         };
 

@@ -42,7 +42,7 @@ use xcron_runtime::trusted_clock::TrustedClock;
 use xcron_storage::identity::{Identity, Stage};
 use xcron_storage::wal::{self, Wal, WalError};
 
-/// What most of a node's parts are built from.
+/// The settings and shared handles from which most of a node's parts are built.
 struct CommonParts<'a, P> {
     config: &'a Config,
     world: &'a World<P>,

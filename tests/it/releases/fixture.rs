@@ -279,7 +279,7 @@ pub fn differences(at: &str, saved: &Value, found: &Value, wrong: &mut Vec<Strin
                 "duration_ms" => saved["status"] == "running" || saved["status"] == "retrying",
                 // A cancelled job counts as stopping for ten minutes only.
                 "stopping" => true,
-                // It was no stored data, and the API no longer has it.
+                // The API no longer has this field, which was computed and never stored.
                 "handler_flows" => true,
                 // A message that is still being retried gets a new one.
                 "error" => at.starts_with("/v1/alerts/") || at.starts_with("/v1/channels"),

@@ -213,7 +213,7 @@ fn list(value: &Value) -> &[Value] {
     value.as_array().expect("a list")
 }
 
-/// Those of the named fields that `object` has.
+/// Selects the named fields of `object`, and leaves out any that it lacks.
 fn pick(object: &Value, names: &[&str]) -> Value {
     let mut fields = object.as_object().expect("an object").clone();
     fields.retain(|name, _| names.contains(&name.as_str()));

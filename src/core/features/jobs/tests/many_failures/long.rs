@@ -12,7 +12,7 @@ fn run_at(due_ms: u64) -> RunRef {
     FireKey::scheduled(due_ms).run(1)
 }
 
-/// What the model knows of an open failure.
+/// The model's record of one open failure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Open {
     is_being_retried: bool,
