@@ -15,7 +15,7 @@ use crate::store::kv::{KvError, ReadKv};
 
 /// New files of a table are merged when there are this many. Keys are hashes, so each such merge rewrites the whole first level.
 pub(super) const MERGED_AT_ONCE: u8 = 24;
-/// The same for the index terms. A list without a match looks into each of their new files once for every group.
+/// Like [`MERGED_AT_ONCE`], for the secondary index. A list without a match reads each of its new files once for every group.
 pub(super) const INDEX_TERMS_MERGED_AT_ONCE: u8 = 8;
 /// Size of a merged file, in bytes. The first level has as many as are merged at once, and each further one ten times as many.
 const FILE_BYTES: u64 = 32 << 20;
