@@ -192,16 +192,15 @@ impl Fixture {
 
     /// Starts the one node into which a backup was restored, and ends the hold on its runs.
     pub async fn start_restored(&mut self) -> Node {
-        self.saved["addresses"].as_array_mut().expect("a list").truncate(1);
-        let node = self.start().await.remove(0);
-
-        eventually("firing resumes", async || {
-            let mut client = node.client();
-            let reply = client.request(Method::POST, "/v1/cluster/resume-firing", "").await;
-            reply.ok().filter(|reply| reply.status.is_success())
-        })
-        .await;
+        let node = self.start_on_hold().await;
+        end_hold(&node).await;
         node
+    }
+
+    /// Starts the one node into which a backup was restored. It sends neither callbacks nor alerts yet.
+    pub async fn start_on_hold(&mut self) -> Node {
+        self.saved["addresses"].as_array_mut().expect("a list").truncate(1);
+        self.start().await.remove(0)
     }
 
     /// Starts a worker on the fixture's clock, with the variables that the release's worker had.
@@ -232,6 +231,15 @@ impl Fixture {
         }
         assert!(wrong.is_empty(), "{}", wrong.join("\n"));
     }
+}
+
+pub async fn end_hold(node: &Node) {
+    eventually("firing resumes", async || {
+        let mut client = node.client();
+        let reply = client.request(Method::POST, "/v1/cluster/resume-firing", "").await;
+        reply.ok().filter(|reply| reply.status.is_success())
+    })
+    .await;
 }
 
 /// Gives the saved answers of 7924237 and later releases the form of the earlier ones. An answer may begin with the days for which it holds,
@@ -277,10 +285,9 @@ pub fn differences(at: &str, saved: &Value, found: &Value, wrong: &mut Vec<Strin
                 "type" => fields.contains_key("title"),
                 // It grows while the run is open.
                 "duration_ms" => saved["status"] == "running" || saved["status"] == "retrying",
-                // A cancelled job counts as stopping for ten minutes only.
-                "stopping" => true,
-                // The API no longer has this field, which was computed and never stored.
-                "handler_flows" => true,
+                // A cancelled job counts as `stopping` for ten minutes only. The API no longer has `handler_flows`, which was
+                // computed and never stored.
+                "stopping" | "handler_flows" => true,
                 // A message that is still being retried gets a new one.
                 "error" => at.starts_with("/v1/alerts/") || at.starts_with("/v1/channels"),
                 _ => NOT_COMPARED.contains(&name),

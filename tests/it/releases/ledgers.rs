@@ -4,7 +4,7 @@
 use hyper::Method;
 use serde_json::{Value, json};
 
-use super::fixture::{Fixture, text_of};
+use super::fixture::{Fixture, answer, end_hold, text_of};
 use super::usage::{assert_kept, call, goes_on};
 use crate::harness::command::ends;
 use crate::harness::eventually;
@@ -32,9 +32,27 @@ pub async fn states(node: &Node, id: &str) -> Value {
         .collect()
 }
 
+/// Starts the node into which a backup was restored, ends the hold on its runs, and checks that it gives the saved responses.
+pub async fn start_and_check_restored(fixture: &mut Fixture) -> Node {
+    allow_for_restore(fixture);
+    let node = fixture.start_on_hold().await;
+
+    // The periods that fail after the hold raise new alerts, so the saved alerts are compared during it.
+    let answers = fixture.saved["answers"].as_object_mut().expect("answers by path");
+    let is_about_alerts = |path: &str| path.starts_with("/v1/alerts") || path.starts_with("/v1/channels");
+    for (path, saved) in answers.iter().filter(|(path, _)| is_about_alerts(path)) {
+        assert_kept(path, saved, &answer(&mut node.client(), path).await);
+    }
+    answers.retain(|path, _| !is_about_alerts(path));
+
+    end_hold(&node).await;
+    fixture.is_answered_by(&node).await;
+    node
+}
+
 /// Removes those API responses recorded from the old release that are expected to differ after a restore. A restore
 /// marks unfinished periods as failed, and gives the cluster a new id.
-pub fn allow_for_restore(fixture: &mut Fixture) {
+fn allow_for_restore(fixture: &mut Fixture) {
     let Value::Array(changed) = fixture.saved["changed_by_a_restore"].take() else {
         return;
     };
@@ -137,9 +155,7 @@ async fn replays(mut fixture: Fixture, name: &str, key_option: &str) {
         );
         fixture.saved["before_bulk_delete"] = ends(&export, 0, "bulk-plain").into();
     }
-    allow_for_restore(&mut fixture);
-    let node = &fixture.start_restored().await;
-    fixture.is_answered_by(node).await;
+    let node = &start_and_check_restored(&mut fixture).await;
     goes_on(&fixture, node, Source::Backup).await;
 }
 

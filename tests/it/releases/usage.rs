@@ -199,9 +199,7 @@ fn exports(fixture: &Fixture, node: &Node, is_wanted: fn(&str) -> bool) {
 
 async fn a_backup_is_restored(mut fixture: Fixture) {
     fixture.restore("backup");
-    ledgers::allow_for_restore(&mut fixture);
-    let node = &fixture.start_restored().await;
-    fixture.is_answered_by(node).await;
+    let node = &ledgers::start_and_check_restored(&mut fixture).await;
     goes_on(&fixture, node, Source::Backup).await;
 }
 
