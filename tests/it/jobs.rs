@@ -342,6 +342,10 @@ async fn the_slow_reports_of_one_namespace_leave_room_for_those_of_another() {
         sink.wait_for("b", 1).await.remove(0),
         Vec::new(),
     );
+    let is_share_in_use = async || {
+        let reply = node.client().request(Method::POST, report_path(&a), "{}").await.ok()?;
+        reply.text().contains("the jobs of namespace a").then_some(())
+    };
     for _ in 0..40 {
         let mut upload = std::net::TcpStream::connect(node.address()).expect("it listens");
         let head = format!(
@@ -350,11 +354,12 @@ async fn the_slow_reports_of_one_namespace_leave_room_for_those_of_another() {
         );
         std::io::Write::write_all(&mut upload, head.as_bytes()).expect("written");
         uploads.push(upload);
+
+        // A probe takes a place too, so an upload that meets one may be refused. The next upload then takes that place.
+        if is_share_in_use().await.is_some() {
+            break;
+        }
     }
-    eventually("its share is in use", async || {
-        let reply = node.client().request(Method::POST, report_path(&a), "{}").await.ok()?;
-        reply.text().contains("the jobs of namespace a").then_some(())
-    })
-    .await;
+    eventually("its share is in use", is_share_in_use).await;
     assert_eq!(report(client, &b, "running").await["cancel"], false);
 }

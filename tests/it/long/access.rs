@@ -32,6 +32,16 @@ async fn status(client: &mut Client, method: Method, path: &str, body: &'static 
     client.request(method, path, body).await.expect("it answers").status
 }
 
+/// The first status that is no 5xx. While leaders move back to a restarted node, it can be unready for a moment, and a
+/// write's outcome can be unknown.
+async fn settled_status(client: &mut Client, method: Method, path: &str) -> StatusCode {
+    eventually(path, async || {
+        let found = status(client, method.clone(), path, "").await;
+        (!found.is_server_error()).then_some(found)
+    })
+    .await
+}
+
 /// Waits until every node answers a caller with this token so.
 async fn everywhere(cluster: &Cluster, token: &str, wanted: StatusCode) {
     for index in 0..cluster.len() {
@@ -108,16 +118,17 @@ async fn a_token_holds_on_every_node_until_it_is_revoked() {
         status(&mut nobody, Method::GET, "/metrics", "").await,
         StatusCode::UNAUTHORIZED
     );
-    assert_eq!(status(&mut nobody, Method::GET, "/readyz", "").await, StatusCode::OK);
+    assert_eq!(
+        settled_status(&mut nobody, Method::GET, "/readyz").await,
+        StatusCode::OK
+    );
     everywhere(&cluster, &reader, StatusCode::OK).await;
 
     // An answer without an end ends with its token.
     let mut listens = cluster.client(2).with_token(&reader);
     let events = tokio::spawn(async move { listens.request(Method::GET, "/v1/events", "").await.map(drop) });
-    assert_eq!(
-        status(&mut anybody, Method::DELETE, "/v1/tokens/reader", "").await,
-        StatusCode::OK
-    );
+    // A repeated request finds the token gone if the first has revoked it.
+    settled_status(&mut anybody, Method::DELETE, "/v1/tokens/reader").await;
     everywhere(&cluster, &reader, StatusCode::UNAUTHORIZED).await;
     eventually("the events end", async || events.is_finished().then_some(())).await;
     cluster.terminate().await;

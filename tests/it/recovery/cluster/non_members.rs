@@ -91,8 +91,14 @@ async fn a_machine_that_claims_the_id_of_a_member_is_refused() {
             page.contains("xcron_peer_refusals_total{reason=\"key\"}").then_some(())
         })
         .await;
-        let log = cluster.log_of(index);
-        assert!(log.contains("does not have that node's key"), "{log}");
+        // The log is written after the count, and by another thread.
+        eventually("the refusal is logged", async || {
+            cluster
+                .log_of(index)
+                .contains("does not have that node's key")
+                .then_some(())
+        })
+        .await;
         let task = one_shot(&format!("meanwhile-{index}"), FAR_SECS, "http://127.0.0.1:9/", "{}");
         cluster.client(index).create(task).await.done();
     }
