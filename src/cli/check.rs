@@ -20,8 +20,9 @@ const CODES: &str = "\
 Exit codes:
   0 OK        nothing needs attention
   0 ATTENTION work is at risk; a monitor should use --strict
-  1 WARNING   work has failed or is overdue, 'xcron cluster status' shows a problem, an alert channel is failing, a calendar is
-              about to expire, or lateness exceeds --late-p99; with --strict, also risks to work, and a slow disk or CPU
+  1 WARNING   work has failed or is overdue, creates keep being refused, 'xcron cluster status' shows a problem, an alert channel
+              is failing, a calendar is about to expire, or lateness exceeds --late-p99; with --strict, also risks to work, and
+              a slow disk or CPU
   2 CRITICAL  the node is unreachable or not ready, or some groups have no leader
   3 UNKNOWN   the request was rejected, for example for lack of a token, or unfinished work could not be read;
               with --strict, also if another part could not be read";
@@ -205,7 +206,9 @@ fn level_of(report: &HealthReport, is_strict: bool) -> Level {
     match report.findings.iter().map(|finding| finding.severity).min() {
         Some(FindingSeverity::Critical) => Level::Critical,
         Some(FindingSeverity::Warning) => Level::Warning,
-        Some(FindingSeverity::Unfinished) if is_strict || has(is_failed_or_overdue) => Level::Warning,
+        Some(FindingSeverity::Unfinished) if is_strict || has(is_failed_or_overdue) || has(is_refusing_creates) => {
+            Level::Warning
+        }
         _ if is_strict && has(HealthFinding::is_slow_machine) => Level::Warning,
         Some(FindingSeverity::Unknown) if is_strict => Level::Unknown,
         _ if has_unread_work => Level::Unknown,
@@ -219,6 +222,11 @@ fn is_failed_or_overdue(finding: &HealthFinding) -> bool {
         finding.kind,
         FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::ExpiredFailures
     )
+}
+
+/// A refused create is work that will not be done.
+fn is_refusing_creates(finding: &HealthFinding) -> bool {
+    finding.kind == FindingKind::RefusedCreates
 }
 
 /// The problems in full, then a few names for each kind of unfinished work, then the notes.

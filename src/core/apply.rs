@@ -79,6 +79,7 @@ impl<V: View> Batch<'_, V> {
         match (before, defined) {
             (Some(before), _) => {
                 self.track(op, &before)?;
+                self.update_owed_retries(before.key)?;
                 self.update_parked_runs(before.key, &before.parked, op)?;
                 self.update_run_failures(before.key, op, reply)?;
             }

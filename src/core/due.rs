@@ -127,7 +127,7 @@ pub fn due_attempts(state: &TaskState, rules: &Rules, firing_since_ms: u64, now_
             .filter(|live| live.is_running() || (live.fire.trigger == Trigger::Schedule && !state.must_stay(live)));
         let holds = state.tracking.executions.iter().filter_map(Execution::holds_until_ms);
         match earlier.map(LiveFire::at_ms).chain(holds).min() {
-            Some(at_ms) if must_wait(state, rules, expected_ms, clock) => due.waits_until_ms = Some(at_ms),
+            Some(at_ms) if must_wait(state, rules, admission, expected_ms, clock) => due.waits_until_ms = Some(at_ms),
             _ => {
                 let mut first = first_attempt(state, rules, expected_ms, clock);
                 first.skip = why_skip(state, rules, &first, admission == Admission::Overlaps, clock);
@@ -159,9 +159,10 @@ pub fn due_results(state: &TaskState, now_ms: u64) -> DueNow {
 
 /// Whether the schedule runs each due time, and cannot start another fire beside those that are unfinished. The due time
 /// then waits instead of being skipped.
-fn must_wait(state: &TaskState, rules: &Rules, expected_ms: u64, clock: Clock) -> bool {
+fn must_wait(state: &TaskState, rules: &Rules, admission: Admission, expected_ms: u64, clock: Clock) -> bool {
     let must_run = rules.is_concurrent || is_each(state, rules, expected_ms, clock);
-    must_run && (rules.overlap == Overlap::Skip || state.waiting() >= LIVE_FIRES_MAX)
+    let would_overlap = rules.overlap == Overlap::Skip && admission == Admission::Overlaps;
+    must_run && (would_overlap || state.waiting() >= LIVE_FIRES_MAX)
 }
 
 /// Whether this due time runs even if later ones have come.
@@ -246,9 +247,8 @@ fn why_skip(state: &TaskState, rules: &Rules, first: &DueAttempt, has_earlier: b
     let was_missed = due_ms < clock.firing_since_ms || was_behind_replay(state, due_ms);
     let has_met = |ended: &Outcome| ended.fire.due_ms < due_ms && first.not_before_ms <= ended.at_ms;
     let is_overlap = has_earlier || (!was_missed && ended.is_some_and(has_met));
-    let is_misfire = rules.misfire.policy == MisfirePolicy::Skip
-        && due_ms < clock.firing_since_ms
-        && clock.now_ms > due_ms.saturating_add(MISFIRE_MS_MIN);
+    let is_misfire =
+        rules.misfire.policy == MisfirePolicy::Skip && clock.now_ms > due_ms.saturating_add(MISFIRE_MS_MIN);
     let is_late = rules
         .misfire
         .grace_ms

@@ -12,7 +12,7 @@
 //! | `ApplyRule::KeepLedgers` | 0.4.0 | A period ledger has no metadata, and is discarded when its task loses `period` |
 //! | `ApplyRule::KeepCauses` | 0.5.0 | The response that explains an open failure is evicted like any other |
 //! | `ApplyRule::KeepWork` | 0.7.0 | Open failures are forgotten after a time, or when there are many. Lost runs leave no failure. A late extension of a calendar counts only from its time. A running job ignores the heartbeat that a later report declares. A task with an owner expires while its schedule has runs left. A finished task expires before the end of its `history`. Missed periods are never in doubt. The list of runs does not record repairs |
-//! | `ApplyRule::FindFailures` | 0.8.0 | A job's late doubt, and a restored cluster's adoption of a job, overlook the run's failure unless it is a recent one. A late success overlooks it in a page of ranges. A late doubt does not stop a queued retry. Dropping a retry whose work is done also drops the retries that wait for room |
+//! | `ApplyRule::FiveRules` | 0.8.0 | A job's late doubt, and a restored cluster's adoption of a job, overlook the run's failure unless it is a recent one. A late success overlooks it in a page of ranges. A late doubt does not stop a queued retry. Dropping a retry whose work is done also drops the retries that wait for room. A prompt 502 or 503 uses no attempt, and the time for which a run is held counts towards its age. A record without a request counts as an attempt. The next due time waits for an owed run's retries. A success closes no earlier failure by itself. Only a callback that names its date keeps every failure and its lost runs. A skip by `misfire.policy: skip` is not lost |
 //!
 //! Every leader turns the rules of the previous release on in its [first entry](first_entry_of_leader), and the last
 //! rule as soon as every node knows it. Code that applies entries asks `Batch::follows`. A leader of 0.6.0 turned its
@@ -45,7 +45,7 @@ pub(crate) enum ApplyRule {
     KeepLedgers,
     KeepCauses,
     KeepWork,
-    FindFailures,
+    FiveRules,
 }
 
 impl ApplyRule {
@@ -55,7 +55,7 @@ impl ApplyRule {
         Self::KeepLedgers,
         Self::KeepCauses,
         Self::KeepWork,
-        Self::FindFailures,
+        Self::FiveRules,
     ];
 
     /// Whether the rule applies from `op` on, including `op` itself.
@@ -80,8 +80,8 @@ impl ApplyRule {
             ),
             Self::KeepLedgers => matches!(op, Op::Ledger(_)) || Self::KeepCauses.begins_with(op),
             Self::KeepCauses => is_tracking_op(op, &TrackingOp::KeepCauses) || Self::KeepWork.begins_with(op),
-            Self::KeepWork => is_tracking_op(op, &TrackingOp::KeepWork) || Self::FindFailures.begins_with(op),
-            Self::FindFailures => is_tracking_op(op, &TrackingOp::FindFailures),
+            Self::KeepWork => is_tracking_op(op, &TrackingOp::KeepWork) || Self::FiveRules.begins_with(op),
+            Self::FiveRules => is_tracking_op(op, &TrackingOp::FiveRules),
         }
     }
 
@@ -93,7 +93,7 @@ impl ApplyRule {
             Self::KeepLedgers => (AuxKind::LedgersKept, ""),
             Self::KeepCauses => (AuxKind::Tracking, "causes"),
             Self::KeepWork => (AuxKind::Tracking, "work"),
-            Self::FindFailures => (AuxKind::Tracking, "find"),
+            Self::FiveRules => (AuxKind::Tracking, "five"),
         };
         let order = order.into();
         AuxKey { kind, order, home }
@@ -103,7 +103,7 @@ impl ApplyRule {
         match self {
             // This marker later holds the group's counters.
             Self::TrackRuns => GroupTracking::default().encode(),
-            Self::ListRuns | Self::KeepLedgers | Self::KeepCauses | Self::KeepWork | Self::FindFailures => {
+            Self::ListRuns | Self::KeepLedgers | Self::KeepCauses | Self::KeepWork | Self::FiveRules => {
                 stored::versioned(ROW_V1, &())
             }
         }
@@ -127,7 +127,7 @@ pub fn first_entry_of_leader(group: GroupId, node: NodeId) -> EncodedOps {
 /// The operation that turns on every rule of this release. Repeating it changes nothing. The previous release
 /// cannot read it.
 pub fn begin_current_rules() -> Op<'static> {
-    Op::Tracking(Box::new(TrackingOp::FindFailures))
+    Op::Tracking(Box::new(TrackingOp::FiveRules))
 }
 
 /// Remembers which rules a store's group is known to follow, to save a read for each batch.

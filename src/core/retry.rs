@@ -7,12 +7,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::op::AttemptResult;
 use crate::reason::{NoAnswer, Reason};
-use crate::task::run_failures::is_timeout;
 use crate::task::{GONE, Success};
 
+mod pace;
 mod plan;
 
-pub use plan::{Attempted, RetryDecision, RetryPlan};
+pub use plan::{Attempted, Obstacle, RetryDecision, RetryPlan};
 
 /// Longest delay that `Retry-After` can ask for, in milliseconds: one day.
 pub const RETRY_AFTER_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
@@ -22,10 +22,6 @@ pub const ATTEMPTS_MAX: u16 = 1_000;
 pub const DELAY_MS_MAX: u64 = 7 * 24 * 60 * 60 * 1_000;
 /// Longest time that a fire can be retried, in milliseconds: 30 days.
 pub const AGE_MS_MAX: u64 = 30 * 24 * 60 * 60 * 1_000;
-
-/// After a timeout, a persistent run waits this many times as long again, because its handler may still be running.
-const TIMEOUTS_TO_REST: u64 = 3;
-const REST_AFTER_TIMEOUT_MS_MAX: u64 = 60_000;
 
 /// The result of one attempt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,18 +70,6 @@ impl TargetAnswer {
             },
             other => other,
         }
-    }
-
-    /// The least delay before the next attempt of a persistent run, after an attempt that took `elapsed_ms`.
-    fn persistent_rest_ms(&self, elapsed_ms: u64) -> u64 {
-        if !is_timeout(self.reason()) {
-            return self.retry_after_ms();
-        }
-
-        let rest_ms = elapsed_ms
-            .saturating_mul(TIMEOUTS_TO_REST)
-            .min(REST_AFTER_TIMEOUT_MS_MAX);
-        rest_ms.max(self.retry_after_ms())
     }
 
     /// The run's result, if this response ends the run under every retry policy.

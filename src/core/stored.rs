@@ -14,6 +14,7 @@ use crate::stored::append::append;
 pub(crate) mod append;
 pub mod as_record;
 mod directory;
+mod implied;
 mod schedule;
 mod sections;
 mod state;

@@ -323,7 +323,7 @@ fn link_to_helpful_page(visit: &Visit, finding: &HealthFinding, covers_several_t
             PageLink::new(visit.t("Resume it"), format!("/flows?search={}", encoded(name)))
         }
         FindingKind::Flow => PageLink::new(visit.t("View the target"), format!("/flows?search={}", encoded(name))),
-        FindingKind::Task | FindingKind::FinishedLate if !task.is_empty() => {
+        FindingKind::Task | FindingKind::FinishedLate | FindingKind::LostWork if !task.is_empty() => {
             PageLink::new(visit.t("See why"), format!("/tasks/{}", encoded(task)))
         }
         FindingKind::NoAlertRule => PageLink::new(visit.t("Set one up"), "/alerts"),

@@ -237,7 +237,8 @@ fn schedule_option_fields(visit: &Visit) -> Vec<Field> {
             .option("allow", visit.t("Start anyway")),
         Field::new("misfire", Kind::Choice, visit.t("Missed runs"))
             .json_path("misfire.policy")
-            .default_option("latest", visit.t("Run the latest"))
+            .unset_option(visit.t("Default"))
+            .option("latest", visit.t("Run the latest"))
             .option("all", visit.t("Run all"))
             .option("skip", visit.t("Skip all")),
         Field::new("grace", Kind::Text, visit.t("Skip a run that is later than"))

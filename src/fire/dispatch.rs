@@ -89,6 +89,7 @@ mod responses;
 mod restored;
 mod slot;
 mod timed_pauses;
+mod waiting_runs;
 
 /// A task that is due and was taken from the window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -130,6 +130,17 @@ impl Recovery {
         should_retry_soon
     }
 
+    /// Passes a success to [`Backlog::note_success_at_target`] for each of its target's `routes` that has parked runs.
+    pub(crate) fn note_success_at_target(&self, routes: impl Iterator<Item = Route>, position: u128) {
+        let watched_routes = self.routes.lock();
+        if watched_routes.is_empty() {
+            return;
+        }
+        for watched in routes.filter_map(|route| watched_routes.get(&route)) {
+            watched.backlog.lock().note_success_at_target(position);
+        }
+    }
+
     pub(crate) fn is_in_succeeding_wake(&self, route: Route, position: u128) -> bool {
         let watched = self.watched_route(route);
         watched.is_some_and(|watched| watched.backlog.lock().is_in_succeeding_wake(position))

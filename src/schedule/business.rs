@@ -71,7 +71,7 @@ fn nth_business_day_of_month(date: Day, nth: i8, calendar: CalendarVersion<'_>) 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Business {
     expressions: Vec<Expression>,
-    excluded: Vec<Excluded>,
+    pub(super) excluded: Vec<Excluded>,
     day_choice: DayChoice,
     pub calendar: Arc<Calendar>,
     /// When the task was created. Calendar versions that were replaced before then are ignored.

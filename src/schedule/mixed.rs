@@ -11,6 +11,8 @@ use xcron_types::limits::CRON_MS_MAX;
 
 /// Steps to ask a series or an exclusion about one instant.
 const PART_STEPS: u64 = 10;
+/// How far ahead the end of an exclusion is searched for: a week.
+const EXCLUSION_SEARCH_MS_MAX: u64 = 7 * 24 * 3_600_000;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mixed {
@@ -121,6 +123,21 @@ impl Excluded {
             Self::Cron(_) => None,
         }
     }
+}
+
+/// See [`crate::Timetable::excluded_until_ms`].
+pub(super) fn end_of_exclusions(excluded: &[Excluded], from_ms: u64) -> Option<u64> {
+    let mut at_ms = from_ms;
+    while at_ms - from_ms <= EXCLUSION_SEARCH_MS_MAX
+        && let Some(covering) = excluded.iter().find(|one| one.contains(at_ms))
+    {
+        // A line that covers a whole minute has no field of seconds, or needs none.
+        let step_ms = if at_ms - from_ms < 60_000 { 1_000 } else { 60_000 };
+        at_ms = covering
+            .end_of_span(at_ms)
+            .unwrap_or((at_ms + 1).next_multiple_of(step_ms));
+    }
+    (at_ms > from_ms).then_some(at_ms)
 }
 
 fn in_ms(second: i64) -> u64 {

@@ -1,6 +1,6 @@
 //! The due times of a periodic task: one series or several, within a start and an end.
 
-use crate::mixed::Mixed;
+use crate::mixed::{Mixed, end_of_exclusions};
 use crate::series::Series;
 use crate::{Business, Cron, Missed, steps};
 use xcron_types::limits::SCHEDULE_STEPS_MAX;
@@ -84,6 +84,15 @@ impl Timetable {
         match &self.rhythm {
             Rhythm::Business(business) => Some(business),
             Rhythm::Single(_) | Rhythm::Mixed(_) => None,
+        }
+    }
+
+    /// When the exclusions that cover `at_ms` end, or a time within them if that is over a week away. `None` if none covers it.
+    pub fn excluded_until_ms(&self, at_ms: u64) -> Option<u64> {
+        match &self.rhythm {
+            Rhythm::Single(_) => None,
+            Rhythm::Mixed(mixed) => end_of_exclusions(&mixed.excluded, at_ms),
+            Rhythm::Business(business) => end_of_exclusions(&business.excluded, at_ms),
         }
     }
 

@@ -126,6 +126,8 @@ named_enum! {
         NoAlertRule = "no_alert_rule",
         /// Runs that finished after their deadline, without having been reported as overdue.
         FinishedLate = "finished_late",
+        /// Work that was lost without an open failure: a dropped `on_result` notification, or a skipped run that no alert rule matches.
+        LostWork = "lost_work",
         /// A task that needs a parent which is gone, or whose schedule has become coarser than its period.
         Task = "task",
         /// Creates that keep being refused.
@@ -140,6 +142,11 @@ named_enum! {
 }
 
 impl FindingKind {
+    /// Whether such a finding reports what has happened to runs, and leaves no work to watch.
+    pub fn is_past(self) -> bool {
+        matches!(self, Self::FinishedLate | Self::LostWork)
+    }
+
     fn default_severity(self) -> FindingSeverity {
         match self {
             Self::Overdue
@@ -148,7 +155,9 @@ impl FindingKind {
             | Self::Task
             | Self::RefusedCreates
             | Self::Token => FindingSeverity::Unfinished,
-            Self::Retrying | Self::Flow | Self::NoAlertRule | Self::FinishedLate => FindingSeverity::Note,
+            Self::Retrying | Self::Flow | Self::NoAlertRule | Self::FinishedLate | Self::LostWork => {
+                FindingSeverity::Note
+            }
             Self::Unknown => FindingSeverity::Unknown,
             _ => FindingSeverity::Warning,
         }
@@ -194,7 +203,7 @@ pub struct HealthFinding {
     #[serde(default, skip_serializing_if = "is_default")]
     pub fire_id: Option<String>,
     /// When the oldest affected run was due. For a calendar, the last date that it covers, at midnight UTC. For runs
-    /// that finished late, when the latest one finished. For a channel, when it began to fail.
+    /// that finished late or were lost, when the latest one ended. For a channel, when it began to fail.
     #[serde(default, skip_serializing_if = "is_default")]
     pub since: Option<Timestamp>,
     /// When a recurring task became overdue, or began to fail after its last success.

@@ -282,3 +282,5 @@ def three_outages_in_a_day(scene: OnTestClock) -> None:
         scene.advance(HOUR)
     scene.hears("8 overdue")
     scene.shop.repair()
+    # No new run shows that the shop is back, so the work waits for a planned attempt.
+    scene.advance(HOUR)

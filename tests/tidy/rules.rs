@@ -114,6 +114,7 @@ const NOT_IN_CORE: &[&str] = &[
 const MAY_NAME_RELEASES: &[&str] = &[
     "src/core/history",
     "src/core/release.rs",
+    "src/core/stored/implied.rs",
     "src/cluster/format1",
     "src/core/features/alerts/incidents/trouble.rs",
     "src/schedule/daily.rs",
@@ -131,7 +132,7 @@ const MARKERS: &[&str] = &[
     "AuxKind::LedgersKept",
     "TrackingOp::KeepCauses",
     "TrackingOp::KeepWork",
-    "TrackingOp::FindFailures",
+    "TrackingOp::FiveRules",
     "TrackingOp::Start",
     "RunsOp::Start",
 ];

@@ -76,7 +76,10 @@ impl DueTime<'_> {
                 let mut undone = self.history.ledger.undone_us.iter();
                 let is_undone =
                     undone.any(|us| us.start < confirmed_us && (first.claimed_us..second.claimed_us).contains(&us.end));
+                // A worker that a redrive has started may claim its job with the URL of a later request.
+                let has_started_it = |attempt: &Attempt| attempt.is_redrive() && attempt.at_us == second.claimed_us;
                 let is_asked = again.is_redrive()
+                    || self.attempts().any(has_started_it)
                     || request.is_redrive()
                     || self.task == RERUN && again.attempt != request.attempt;
                 !is_undone && (!is_asked || first.attempt == second.attempt || confirmed_us < second.claimed_us)

@@ -60,9 +60,10 @@ fn wakes(state: &TaskState) -> BTreeMap<u64, u8> {
     let is_paused = state.pause.is_some();
     // A pause holds the fires of the schedule, except those with an attempt that may be in flight.
     let is_held = |live: &&LiveFire| is_paused && !live.is_claimed() && live.fire.trigger == Trigger::Schedule;
-    // With `queue_one`, all later fires of the schedule wait for the first one.
+    // With `queue_one`, all later fires of the schedule wait for the first one, unless that is owed and waits for a retry.
     let scheduled = state.live.iter().filter(|live| live.fire.trigger == Trigger::Schedule);
     let first = scheduled
+        .filter(|live| !(state.has_owed_retries && matches!(live.phase, Phase::Retrying { .. })))
         .map(|live| live.fire)
         .min()
         .filter(|_| state.definition_summary.is_queued);

@@ -1,6 +1,7 @@
 //! I31: if a task says that its fires do not overlap, no fire of its schedule begins while an earlier one is still attempted.
+//! An owed run that waits for a retry holds back no other, so only its first attempt counts.
 
-use xcron_core::task::Overlap;
+use xcron_core::task::{MisfirePolicy, Overlap};
 
 use crate::history::{Attempt, Violation};
 use crate::invariants::facts::{Facts, Run, broken, describe_attempt};
@@ -22,6 +23,7 @@ fn overlapping(facts: &Facts<'_>) -> Option<String> {
     if facts.is_updated() || contents.is_empty() || contents.iter().any(|task| task.rules.overlap == Overlap::Allow) {
         return None;
     }
+    let is_owed = contents.iter().any(|task| task.rules.misfire == MisfirePolicy::All);
     let fires = facts.fires();
     let mut before: Option<&Vec<&Attempt>> = None;
     for attempts in fires.values() {
@@ -29,8 +31,10 @@ fn overlapping(facts: &Facts<'_>) -> Option<String> {
             continue;
         };
         // A leader that was replaced may still send, and the next one does not know of an attempt without a report: it begins again.
-        let overlaps =
-            |early: &&&Attempt| early.is_sent && early.at_us > first.at_us && early.generation == first.generation;
+        let overlaps = |early: &&&Attempt| {
+            let holds_back = early.is_sent && (early.attempt == 1 || !is_owed);
+            holds_back && early.at_us > first.at_us && early.generation == first.generation
+        };
         if let Some(early) = before.and_then(|before| before.iter().find(overlaps)) {
             return Some(format!(
                 "{}, and then {}",

@@ -46,6 +46,7 @@ impl Accountant {
                     PRICES => json!({ "url": "http://flaky-prices.test/" }),
                     _ => json!({ "url": "http://pool.test/", "completion": completion }),
                 },
+                "misfire": { "policy": "all" },
                 "overlap": new.dice.pick(&["queue_one", "allow"]),
                 "retry": { "max_attempts": 3, "initial_delay": "4s", "max_delay": "8s" },
             });

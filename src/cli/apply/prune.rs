@@ -13,7 +13,7 @@ use xcron_client::Client;
 use xcron_types::alerts::FALLBACK_RULE;
 use xcron_types::json::RawJson;
 use xcron_types::tasks::Filter;
-use xcron_types::v1::TaskInfo;
+use xcron_types::v1::{MisfirePolicy, TaskInfo};
 
 /// Plans what happens to the stored tasks and resources of `--owner` that are no longer in the files. `--prune` deletes
 /// such tasks, and `--prune-all` deletes such resources too. Whatever is kept gets a note in `plan`.
@@ -26,6 +26,10 @@ pub(super) async fn add_deletes(
     let Some(owner) = options.owner else { return Ok(()) };
 
     let own_tasks = OwnTasks::fetch(client, owner, plan).await?;
+    if options.prunes {
+        plan.objections
+            .extend(own_tasks.with_owed_runs.iter().map(|id| owed_run_objection(id)));
+    }
     delete_or_note_tasks(own_tasks.missing_from_files, owner, options.prunes, plan);
     // A task that is missing from the files may only have been renamed. Save those for the later check of renames.
     plan.rename_candidates = own_tasks.rename_candidates;
@@ -45,6 +49,8 @@ pub(super) async fn add_deletes(
 struct OwnTasks {
     /// The id and the revision of each task that is no longer in the files.
     missing_from_files: BTreeSet<(String, u32)>,
+    /// The ids of the missing tasks whose delete would end an owed run.
+    with_owed_runs: Vec<String>,
     /// The missing tasks that have a `period`, by id. Renaming such a task could repeat finished work.
     rename_candidates: BTreeMap<String, TaskInfo>,
     /// For each calendar's name, the number of pending tasks that use it.
@@ -93,8 +99,29 @@ impl OwnTasks {
         self.missing_from_files.insert((task.id.clone(), task.revision));
         if task.definition.period.is_some() {
             self.rename_candidates.insert(task.id.clone(), task);
+        } else if has_owed_run(&task) {
+            self.with_owed_runs.push(task.id);
         }
     }
+}
+
+/// Whether a run that no later one replaces is unfinished. A period needs no such check, because its ledger outlives its task.
+fn has_owed_run(task: &TaskInfo) -> bool {
+    let schedule = &task.definition.schedule;
+    let is_timer = schedule.at.is_some() || schedule.after.is_some();
+    let policy = task.definition.misfire.as_ref().and_then(|misfire| misfire.policy);
+    let counts_every_run = is_timer || policy == Some(MisfirePolicy::All);
+
+    // A run that a client has asked for has the number 0, and always counts.
+    let has_owed_retry = task.retrying.iter().any(|retry| counts_every_run || retry.run == 0);
+    has_owed_retry || !task.queued.is_empty() || (counts_every_run && !task.running.is_empty())
+}
+
+fn owed_run_objection(id: &str) -> String {
+    format!(
+        "task {id} is no longer in the files, but has an unfinished run whose work no later run does. Apply again once that has \
+         ended, or give it up with: xcron task delete {id}"
+    )
 }
 
 /// Plans the deletes of the `tasks` of `owner` that are no longer in the files, each given as its id and revision.

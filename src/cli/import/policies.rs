@@ -29,7 +29,7 @@ pub(super) struct Policies {
 }
 
 impl Policies {
-    /// Sets `overlap`, `misfire` and `overdue_after` for each crontab job that will become a new task, and adds notes
+    /// Sets `overlap`, `retry`, `misfire` and `overdue_after` for each crontab job that will become a new task, and adds notes
     /// about these settings to the import's preview.
     ///
     /// `overlap` decides what happens if a run is due before the previous one has ended. `overdue_after` is how long
@@ -46,6 +46,8 @@ impl Policies {
             };
             job.task.insert("overlap".to_owned(), json!(overlap));
             job.task.insert("overdue_after".to_owned(), json!(overdue_after));
+            // The fields that this omits give six attempts in about ten minutes.
+            job.task.insert("retry".to_owned(), json!({ "max_attempts": 6 }));
             if let Some(policy) = self.misfire {
                 job.task.insert("misfire".to_owned(), json!({ "policy": policy }));
             }
@@ -70,7 +72,7 @@ impl Policies {
         if !updates.is_empty() {
             crontab.note(
                 "existing tasks",
-                "they keep their overlap, misfire, overdue_after and pause; 'xcron task' changes those",
+                "they keep their overlap, retry, misfire, overdue_after and pause; 'xcron task' changes those",
             );
         }
     }

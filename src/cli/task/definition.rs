@@ -40,10 +40,10 @@ pub(super) struct DefinitionFlags {
     /// What to do when a run is due while the previous one is in progress: `allow`, `skip` or `queue_one`
     #[arg(long, value_name = "POLICY", value_parser = policy::<Overlap>)]
     overlap: Option<Overlap>,
-    /// Which runs to make up after downtime: `latest`, `skip` (none) or `all`
+    /// Which due times count: `all`, only the `latest`, or `skip` to start none late [default: `all` with {{due}}, else `latest`]
     #[arg(long, value_name = "POLICY", value_parser = policy::<MisfirePolicy>)]
     misfire: Option<MisfirePolicy>,
-    /// For work that is better not done than late: skip a run that would start this late, and retry only for ten minutes
+    /// For work that is better not done than late: make no attempt later than this after the due time
     #[arg(long, value_name = "DURATION", allow_hyphen_values = true)]
     grace: Option<Duration>,
     /// How long to keep the outcomes of runs, and a finished task with them, such as 90d

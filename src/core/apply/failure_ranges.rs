@@ -60,13 +60,20 @@ impl<V: View> Batch<'_, V> {
         if !self.follows(ApplyRule::KeepWork)? {
             return Ok(false);
         }
-        let task = self.definition(key)?;
-        Ok(task.is_some_and(|task| task.definition.keeps_every_failure()))
+        let Some(task) = self.definition(key)? else {
+            return Ok(false);
+        };
+
+        if self.follows(ApplyRule::FiveRules)? {
+            Ok(task.definition.counts_every_run())
+        } else {
+            Ok(!task.definition.schedule.is_periodic() || task.definition.names_its_date())
+        }
     }
 
     /// Adds the lost runs among the outcomes from `first_new_outcome` on to the task's open failures.
     pub(super) fn keep_lost_runs(&mut self, key: TaskKey, first_new_outcome: usize) -> Result<(), V::Error> {
-        let Some(state) = self.state_mut(key).filter(|state| state.definition_summary.is_template) else {
+        let Some(state) = self.state_mut(key) else {
             return Ok(());
         };
         let is_skipped_run =
@@ -77,13 +84,20 @@ impl<V: View> Batch<'_, V> {
             return Ok(());
         }
 
+        let follows_five_rules = self.follows(ApplyRule::FiveRules)?;
         let (Some(task), Some(state)) = (self.definition(key)?, self.state_mut(key)) else {
             return Ok(());
         };
+        let definition = &task.definition;
         for mut outcome in skipped {
-            if state.failures.has_in_recent_or_ranges(outcome.run())
-                || !task.definition.keeps_skipped_run(outcome.reason)
-            {
+            let is_lost = if follows_five_rules {
+                definition.keeps_skipped_run(outcome.fire.trigger, outcome.reason)
+            } else {
+                state.definition_summary.is_template
+                    && definition.names_its_date()
+                    && definition.is_unwanted_skip(outcome.reason)
+            };
+            if !is_lost || state.failures.has_in_recent_or_ranges(outcome.run()) {
                 continue;
             }
             // The leader has not listed these due times, as after an undelete, so they become a summary entry.

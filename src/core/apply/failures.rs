@@ -5,7 +5,7 @@ use crate::apply::fire::{cancel, conclude, finish_if_done};
 use crate::apply::{Batch, Tally, View};
 use crate::history::ApplyRule;
 use crate::reason::Reason;
-use crate::task::{FireKey, Life, LiveFire, Outcome, Phase, RunRef, TaskState, Verdict};
+use crate::task::{FireKey, Life, LiveFire, Outcome, Phase, RunRef, TaskState, Trigger, Verdict};
 use crate::template::uses_last_success;
 use xcron_types::id::TaskKey;
 use xcron_types::limits::FAILED_MS_MAX;
@@ -49,7 +49,40 @@ impl<V: View> Batch<'_, V> {
 
         // A failure needs no more attention once another run, such as a backfill, has done its work.
         self.close_failures_done_by_other_runs(key, operation_ms)?;
+        self.close_failures_before_success(key, first_new_outcome)?;
         self.maintain_failure_ranges(key, operation_ms)
+    }
+
+    /// If only the task's newest due time counts, lets a success among the outcomes from `first_new_outcome` on close
+    /// the failures of earlier due times. A failure in doubt may have left half of its work behind, so it stays open.
+    fn close_failures_before_success(&mut self, key: TaskKey, first_new_outcome: usize) -> Result<(), V::Error> {
+        let Some(state) = self.state_mut(key) else {
+            return Ok(());
+        };
+        let is_success = |outcome: &&Outcome| {
+            let fire = outcome.fire;
+            outcome.verdict == Verdict::Delivered && fire.trigger != Trigger::Result && !fire.has_own_body()
+        };
+        let Some(&success) = state.outcomes[first_new_outcome..].iter().rfind(is_success) else {
+            return Ok(());
+        };
+        if !self.follows(ApplyRule::FiveRules)? || self.keeps_every_failure(key)? {
+            return Ok(());
+        }
+
+        let Some(state) = self.state_mut(key) else {
+            return Ok(());
+        };
+        let is_made_up_for = |failed: &Outcome| {
+            failed.run().is_scheduled()
+                && failed.fire.due_ms < success.fire.due_ms
+                && !failed.is_in_doubt()
+                && failed.reason != Reason::Unknown
+        };
+        for failed in state.failures.take_recent(is_made_up_for) {
+            state.resolve(failed.run(), ResolvedBy::LaterRun, success.at_ms, NO_NOTE);
+        }
+        Ok(())
     }
 
     /// Handles the manual retries (redrives) that have just ended. Their outcomes start at the index `first_new_outcome`.
@@ -62,7 +95,7 @@ impl<V: View> Batch<'_, V> {
         first_new_outcome: usize,
         at_ms: u64,
     ) -> Result<(), V::Error> {
-        let knows_own_cancels = self.follows(ApplyRule::FindFailures)?;
+        let knows_own_cancels = self.follows(ApplyRule::FiveRules)?;
         let Some(state) = self.state_mut(key) else {
             return Ok(());
         };
@@ -114,6 +147,7 @@ impl<V: View> Batch<'_, V> {
         }
 
         let keeps_every_failure = self.keeps_every_failure(key)?;
+        let follows_five_rules = self.follows(ApplyRule::FiveRules)?;
         let Some(state) = self.state_mut(key) else {
             return Ok(());
         };
@@ -123,7 +157,8 @@ impl<V: View> Batch<'_, V> {
             }
         }
         if state.is_recurring() {
-            summarise_evicted_failures(state, &evicted);
+            let may_be_closed_by_success = state.has_fixed_delay() || (follows_five_rules && !keeps_every_failure);
+            summarise_evicted_failures(state, &evicted, may_be_closed_by_success);
         }
         Ok(())
     }
@@ -431,13 +466,13 @@ fn waiting_rerun(state: &TaskState, run: RunRef) -> Option<LiveFire> {
 
 /// Keeps a count of the failures that an operation has evicted from the size-limited list of recent ones, by adding one
 /// summary entry for them.
-fn summarise_evicted_failures(state: &mut TaskState, evicted: &[Outcome]) {
+fn summarise_evicted_failures(state: &mut TaskState, evicted: &[Outcome], may_be_closed_by_success: bool) {
     let Some(mut summary) = merge_failures(evicted.iter()) else {
         return;
     };
 
-    // A task with a fixed delay closes its failures at its next success, unless they are marked as in doubt.
-    if summary.includes_run_in_doubt && state.has_fixed_delay() {
+    // A success closes only the failures that are not marked as in doubt.
+    if summary.includes_run_in_doubt && may_be_closed_by_success {
         summary.entry.has_reported_doubt = true;
     }
 

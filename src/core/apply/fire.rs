@@ -2,6 +2,7 @@
 
 use crate::apply::{Batch, Tally, View};
 use crate::features::jobs::job_of_attempt;
+use crate::history::ApplyRule;
 use crate::op::{AttemptResult, Claim, FireRef, RecordAttempt, Reply, Reschedule, Skipped};
 use crate::reason::Reason;
 use crate::task::{AttemptRecord, FireKey, Life, LiveFire, Outcome, Phase, TaskState, Trigger, Verdict};
@@ -15,6 +16,7 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Stale);
         }
         let (node, log_index) = (self.group.leader.unwrap_or_default(), self.log_index);
+        let follows_five_rules = self.follows(ApplyRule::FiveRules)?;
         let (loaded, tally) = self.load_task(of.key)?;
         let job = (loaded.state.as_ref()).and_then(|state| job_of_attempt(state, of.revision, of.fire, settle.attempt));
         if let Some(standing) = job {
@@ -39,6 +41,12 @@ impl<V: View> Batch<'_, V> {
             return Ok(Reply::Repeat);
         };
         record_attempt(state, settle, node, log_index);
+        let attempts = if follows_five_rules {
+            note_time_held(state, &taken, settle);
+            attempts_made(&taken, settle)
+        } else {
+            settle.attempt
+        };
         if settle.result == AttemptResult::Withheld {
             state.failures.open(Outcome {
                 edits: of.revision - state.tracking.id_revision(of.revision),
@@ -48,22 +56,21 @@ impl<V: View> Batch<'_, V> {
         // A leader does not start such a fire. The bound must hold even if one does.
         let is_full = state.waiting() >= LIVE_FIRES_MAX && !taken.fire.trigger.is_aside();
         match verdict(settle, taken.is_claimed(), is_full) {
-            Ok(verdict) => conclude(state, outcome(taken.fire, settle, verdict), tally),
+            Ok(verdict) => {
+                let ended = Outcome {
+                    attempts,
+                    ..outcome(taken.fire, settle, verdict)
+                };
+                conclude(state, ended, tally);
+            }
             Err(at_ms) => {
-                let phase = Phase::Retrying {
+                let mut retrying = LiveFire { attempts, ..taken };
+                retrying.phase = Phase::Retrying {
                     at_ms,
                     reason: settle.reason,
                     is_sent: settle.is_sent,
                 };
-                let attempts = settle.attempt;
-                put_back(
-                    state,
-                    LiveFire {
-                        attempts,
-                        phase,
-                        ..taken
-                    },
-                );
+                put_back(state, retrying);
             }
         }
         if settle.result.ends_task() {
@@ -78,6 +85,7 @@ impl<V: View> Batch<'_, V> {
         if of.generation != self.group.generation {
             return Ok(Reply::Stale);
         }
+        let follows_five_rules = self.follows(ApplyRule::FiveRules)?;
         let (loaded, tally) = self.load_task(of.key)?;
         let Some(state) = loaded
             .state_at_revision(of.revision)
@@ -104,6 +112,9 @@ impl<V: View> Batch<'_, V> {
         let Some(taken) = take(state, of, claim.attempt, claim.at_ms, tally) else {
             return Ok(Reply::Repeat);
         };
+        if follows_five_rules {
+            state.note_held_until(&taken, claim.at_ms);
+        }
         put_back(state, LiveFire { phase, ..taken });
         Ok(Reply::Done)
     }
@@ -139,6 +150,22 @@ impl<V: View> Batch<'_, V> {
         tally.rescheduled += 1;
         Ok(Reply::Done)
     }
+}
+
+/// Keeps the time for which `run` has been held, or is postponed by `settle`, out of its plan.
+fn note_time_held(state: &mut TaskState, run: &LiveFire, settle: &RecordAttempt) {
+    match (settle.took_ms, settle.result) {
+        (Some(took_ms), _) => state.note_held_until(run, settle.at_ms.saturating_sub(took_ms)),
+        (None, AttemptResult::Retry { at_ms }) => state.note_held_until(run, at_ms),
+        (None, _) => {}
+    }
+}
+
+/// The number of attempts of `run` after `settle`. A record that only postpones or ends the run adds none.
+fn attempts_made(run: &LiveFire, settle: &RecordAttempt) -> u16 {
+    // After a claim or a restore, a request may have been sent without a record of its duration.
+    let may_be_sent = settle.took_ms.is_some() || run.is_claimed() || settle.reason == Reason::Unknown;
+    if may_be_sent { settle.attempt } else { run.attempts }
 }
 
 /// Adds the attempt to the history, if one was made.

@@ -4,6 +4,7 @@ use crate::apply::{Batch, View};
 use crate::history::ApplyRule;
 use crate::op::{AttemptResult, Op, RecordAttempt, Reply};
 use crate::task::run_failures::FailureClass;
+use crate::task::{MisfirePolicy, Trigger};
 use xcron_types::id::TaskKey;
 
 impl<V: View> Batch<'_, V> {
@@ -14,7 +15,7 @@ impl<V: View> Batch<'_, V> {
             && matches!(attempt.result, AttemptResult::Retry { .. })
             && self.follows(ApplyRule::KeepWork)?
         {
-            self.record_run_failure(key, attempt);
+            self.record_run_failure(key, attempt)?;
         }
 
         if let Some(state) = self.state_mut(key) {
@@ -26,14 +27,45 @@ impl<V: View> Batch<'_, V> {
         Ok(())
     }
 
-    fn record_run_failure(&mut self, key: TaskKey, attempt: &RecordAttempt) {
-        let Some(state) = self.state_mut(key) else { return };
+    fn record_run_failure(&mut self, key: TaskKey, attempt: &RecordAttempt) -> Result<(), V::Error> {
+        let follows_five_rules = self.follows(ApplyRule::FiveRules)?;
+        let Some(state) = self.state_mut(key) else {
+            return Ok(());
+        };
 
         let fire = attempt.of.fire;
-        let kind = FailureClass::of(attempt.reason, attempt.is_sent, attempt.took_ms.unwrap_or(0));
-        let failures = state.failures_with(fire, attempt.attempt, kind, attempt.at_ms);
+        let is_counted = state
+            .live
+            .iter()
+            .any(|live| live.fire == fire && live.attempts == attempt.attempt);
+        let class = match (follows_five_rules, is_counted) {
+            (true, true) => FailureClass::of(attempt.reason, attempt.is_sent),
+            // The record has only postponed the run.
+            (true, false) => return Ok(()),
+            (false, _) => {
+                FailureClass::before_five_rules(attempt.reason, attempt.is_sent, attempt.took_ms.unwrap_or(0))
+            }
+        };
+        let mut failures = state.failures_before(fire, attempt.attempt, attempt.at_ms);
+        failures.add(class, attempt.at_ms);
 
         state.run_failures.retain(|earlier| earlier.fire != fire);
         state.run_failures.push(failures);
+        Ok(())
+    }
+
+    /// Records whether the task has owed runs that wait for a retry, because those hold back no other run.
+    pub(super) fn update_owed_retries(&mut self, key: TaskKey) -> Result<(), V::Error> {
+        let has_scheduled_retry = self.state_mut(key).is_some_and(|state| {
+            state.is_recurring() && state.retrying().any(|live| live.fire.trigger == Trigger::Schedule)
+        });
+        let are_owed = has_scheduled_retry
+            && self.follows(ApplyRule::FiveRules)?
+            && (self.definition(key)?).is_some_and(|task| task.definition.misfire.policy == MisfirePolicy::All);
+
+        if let Some(state) = self.state_mut(key) {
+            state.has_owed_retries = are_owed;
+        }
+        Ok(())
     }
 }

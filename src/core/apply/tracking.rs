@@ -80,7 +80,7 @@ impl<V: View> Batch<'_, V> {
             TrackingOp::Start
             | TrackingOp::KeepCauses
             | TrackingOp::KeepWork
-            | TrackingOp::FindFailures
+            | TrackingOp::FiveRules
             | TrackingOp::Park(_) => Ok(Reply::Done),
 
             // A freeze makes the Raft group refuse writes and stop sending callbacks. It proceeds in stages.

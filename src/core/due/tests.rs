@@ -220,8 +220,8 @@ fn missed_dues_follow_the_policy() {
     );
     assert_eq!(
         first(with(MisfirePolicy::Skip), 20 * MINUTE),
-        (20, 3, Some(25), None),
-        "it was not missed"
+        (20, 3, Some(25), Some(Reason::Misfire)),
+        "it is late, although a node could have sent it"
     );
     let rules = Rules {
         misfire: with(MisfirePolicy::Skip),

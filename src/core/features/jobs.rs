@@ -341,6 +341,7 @@ fn decide_rerun_and_expiry(
 fn rerun_ms(view: &TaskView, fire: FireKey, attempts: u16, at_ms: u64, defaults: JobDefaults) -> Option<u64> {
     let definition = &view.task.definition;
     let failed_job = Attempted {
+        key: view.task.id.key(),
         fire,
         // Attempts are numbered from 1, so their count is also the number of the last one.
         attempt: attempts,

@@ -1,8 +1,8 @@
 //! Decides which undone runs stay open until a person retries or resolves them (doc/reference/runs.md#open-failures).
 //!
-//! Most runs of a recurring task mean the same, so the next one makes up for an earlier one. That is not so if the
-//! callback *names its date*. Such a task keeps every failure, as a timer does, and also its *lost* runs: due times that
-//! were skipped although nobody asked for it.
+//! Either every due time of a task counts, or only the newest. If only the newest does, a success makes up for the
+//! earlier runs. Otherwise the task keeps every failure, as a timer does, and also its *lost* runs: due times that were
+//! skipped although nobody asked for it.
 //!
 //! Replicas cannot evaluate a schedule. So before several due times are skipped at once, the leader lists them in a
 //! [`LostRuns`].
@@ -15,7 +15,7 @@ use crate::op::Op;
 use crate::op::tracking::{LostRuns, TrackingOp};
 use crate::reason::Reason;
 use crate::spent::{is_spent, skip_spent_due_times};
-use crate::task::{Definition, MisfirePolicy, Overlap, Task, TaskState};
+use crate::task::{Definition, MisfirePolicy, Overlap, Task, TaskState, Trigger};
 use crate::template::{uses_due, uses_last_success};
 
 /// The most due times in one [`LostRuns`]. The leader proposes further operations for the rest.
@@ -29,21 +29,38 @@ impl Definition {
         callback.is_template() && self.period.is_none() && uses_due(callback) && !uses_last_success(callback)
     }
 
-    /// Whether the task's failures stay open however old and many they are.
-    pub fn keeps_every_failure(&self) -> bool {
-        !self.schedule.is_periodic() || self.names_its_date()
+    /// The `misfire.policy` of a task that states none.
+    pub fn default_misfire_policy(&self) -> MisfirePolicy {
+        // With a fixed delay, no due time can be missed.
+        if self.schedule.is_periodic() && !self.schedule.is_fixed_delay() && self.names_its_date() {
+            MisfirePolicy::All
+        } else {
+            MisfirePolicy::Latest
+        }
     }
 
-    /// Whether a run that is skipped for `reason` becomes an open failure.
-    pub fn keeps_skipped_run(&self, reason: Reason) -> bool {
+    /// Whether each due time is owed, so that its failure stays open however old it is. With `period`, the ledger keeps
+    /// track of that instead.
+    pub fn counts_every_run(&self) -> bool {
+        let is_dated_delay = self.schedule.is_fixed_delay() && self.names_its_date();
+        !self.schedule.is_periodic() || self.misfire.policy == MisfirePolicy::All || is_dated_delay
+    }
+
+    /// Whether a run with this `trigger` becomes an open failure if it is skipped for `reason`.
+    pub fn keeps_skipped_run(&self, trigger: Trigger, reason: Reason) -> bool {
+        let is_owed = self.counts_every_run() || trigger != Trigger::Schedule;
+        is_owed && self.is_unwanted_skip(reason)
+    }
+
+    /// Whether none of the task's options asks for a skip for `reason`.
+    pub(crate) fn is_unwanted_skip(&self, reason: Reason) -> bool {
         let prefers_never_to_late = self.misfire.policy == MisfirePolicy::Skip || self.misfire.grace_ms.is_some();
-        let is_lost = match reason {
+        match reason {
             Reason::Misfire => !prefers_never_to_late,
             Reason::Overlap => !prefers_never_to_late && self.overlap != Overlap::Skip,
             Reason::Unknown => true,
             _ => false,
-        };
-        is_lost && self.names_its_date()
+        }
     }
 }
 
@@ -97,7 +114,7 @@ fn list_lost_runs(
     reason: Reason,
     at_ms: u64,
 ) -> Option<Op<'static>> {
-    if !task.definition.keeps_skipped_run(reason) {
+    if !task.definition.keeps_skipped_run(Trigger::Schedule, reason) {
         return None;
     }
     let timetable = task.timetable().ok()??;

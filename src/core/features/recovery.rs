@@ -90,10 +90,19 @@ pub fn route_of(namespace: &str, state: &TaskState, trigger: Trigger, url: &str)
         }
     }
 
+    route_number(namespace, state, trigger, path_hash % ROUTES_PER_HOST)
+}
+
+/// All routes with the flow and the host of a task's requests with this `trigger`.
+pub fn routes_of_target(namespace: &str, state: &TaskState, trigger: Trigger) -> impl Iterator<Item = Route> {
+    (0..ROUTES_PER_HOST).map(move |path| route_number(namespace, state, trigger, path))
+}
+
+fn route_number(namespace: &str, state: &TaskState, trigger: Trigger, path: u64) -> Route {
     let flow = state.lane(trigger);
     let host = if trigger == Trigger::Result { flow } else { state.target };
     let flow_and_host = [flow.0, host.0];
-    let number = xxh3_64_with_seed(flow_and_host.as_flattened(), path_hash % ROUTES_PER_HOST);
+    let number = xxh3_64_with_seed(flow_and_host.as_flattened(), path);
     Route::new(secondary_index::namespace(namespace), number)
 }
 

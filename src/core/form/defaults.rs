@@ -8,7 +8,7 @@
 
 use crate::form::interval;
 use crate::form::json::{is_written_back, value_at};
-use crate::task::{Bounds, Definition, Schedule};
+use crate::task::{Bounds, Definition, MisfirePolicy, Schedule};
 use crate::template;
 use xcron_schedule::{Seed, Series};
 use xcron_types::instant::rfc3339_ms;
@@ -18,6 +18,7 @@ use xcron_types::json::{Duration, Fault, Interval, Invalid};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Defaults {
     placeholders: Placeholders,
+    states_misfire_policy: bool,
     /// The request writes a task back with whole days in milliseconds, as an SDK does that knows only durations.
     has_days_in_ms: bool,
     now_ms: u64,
@@ -71,6 +72,7 @@ impl Defaults {
         }
         Some(Self {
             placeholders,
+            states_misfire_policy: states("misfire.policy"),
             has_days_in_ms,
             now_ms,
         })
@@ -93,7 +95,7 @@ impl Defaults {
         match self.placeholders {
             Placeholders::Decided => Ok(()),
             Placeholders::Unstated if stored.is_some_and(|stored| sends_as_text(stored, new)) => Ok(()),
-            Placeholders::Unstated => turn_on_placeholders(new),
+            Placeholders::Unstated => turn_on_placeholders(new, self.states_misfire_policy),
             Placeholders::Unknown => refuse_unknown_placeholders(new, stored),
         }
     }
@@ -113,11 +115,15 @@ pub(super) fn complete_patched(
     }
     complete_intervals(new, Some(stored), now_ms)?;
 
+    let states_policy = stored.misfire.policy != MisfirePolicy::Latest
+        || value_at(patch, "misfire.policy").is_some_and(|policy| policy != "null");
     match value_at(patch, "callback.template") {
         Some("true") => refuse_unknown_placeholders(new, Some(stored)),
-        Some("null") if has_literal_placeholders(new) => turn_on_placeholders(new),
+        Some("null") if has_literal_placeholders(new) => turn_on_placeholders(new, states_policy),
         // A stored task with literal placeholders has `template: false`, which a patch keeps.
-        None if has_literal_placeholders(new) && !has_literal_placeholders(stored) => turn_on_placeholders(new),
+        None if has_literal_placeholders(new) && !has_literal_placeholders(stored) => {
+            turn_on_placeholders(new, states_policy)
+        }
         _ => Ok(()),
     }
 }
@@ -137,8 +143,12 @@ fn sends_as_text(stored: &Definition, new: &Definition) -> bool {
         && template::known_placeholders(&new.callback).is_subset(&template::known_placeholders(&stored.callback))
 }
 
-fn turn_on_placeholders(definition: &mut Definition) -> Result<(), Invalid> {
+fn turn_on_placeholders(definition: &mut Definition, states_misfire_policy: bool) -> Result<(), Invalid> {
     definition.callback.handling.get_or_insert_default().is_template = true;
+    // The callback may name its date now.
+    if !states_misfire_policy {
+        definition.misfire.policy = definition.default_misfire_policy();
+    }
 
     template::check(definition).map_err(|mut invalid| {
         invalid.message += ". To send it as text, set `callback.template` to false (--template=false)";

@@ -292,20 +292,17 @@ fn definition(mut given: TaskSpec, now_ms: u64) -> Result<Definition, Definition
         template::check_host(&callback.url)?;
     }
     check_url(&callback.url)?;
-    if callback.completion().is_some() && delivery == Some(api::Delivery::AtMostOnce) {
-        return Err(malformed(
-            "`callback.completion` cannot be combined with `delivery` \"at_most_once\": an accepted job is never sent again anyway",
-        ).into());
-    }
+    check_completion(&callback, delivery)?;
     crate::form::handling::check_batch(&callback, delivery)?;
     let history = self::history(history, &schedule, &bounds)?;
+    let misfire = misfire.unwrap_or_default();
     let mut definition = Definition {
         period: None,
         overdue_after_ms,
         unexpected_api: None,
         name: self::name(name)?,
         labels: self::labels(labels.into_iter().collect())?,
-        misfire: self::misfire(misfire.unwrap_or_default(), schedule.is_periodic())?,
+        misfire: self::misfire(&misfire, schedule.is_periodic(), fields.period.is_some())?,
         overlap: overlap.map_or(Overlap::standard(schedule.is_periodic()), Into::into),
         schedule,
         bounds,
@@ -327,8 +324,20 @@ fn definition(mut given: TaskSpec, now_ms: u64) -> Result<Definition, Definition
     if definition.callback.is_template() {
         template::check_placeholders(&definition)?;
     }
+    if misfire.policy.is_none() {
+        definition.misfire.policy = definition.default_misfire_policy();
+    }
     definition.set_api(Api::V1);
     Ok(definition)
+}
+
+fn check_completion(callback: &Callback, delivery: Option<api::Delivery>) -> Result<(), Invalid> {
+    if callback.completion().is_some() && delivery == Some(api::Delivery::AtMostOnce) {
+        return Err(malformed(
+            "`callback.completion` cannot be combined with `delivery` \"at_most_once\": an accepted job is never sent again anyway",
+        ));
+    }
+    Ok(())
 }
 
 fn period_rule(
@@ -394,8 +403,13 @@ fn history(given: Option<api::History>, schedule: &Schedule, bounds: &Bounds) ->
     Ok(limit)
 }
 
-fn misfire(api::Misfire { policy, grace, .. }: api::Misfire, is_periodic: bool) -> Result<Misfire, Invalid> {
-    let policy = MisfirePolicy::from(policy.unwrap_or_default());
+/// Timers and periods are always owed, so for them `all` says nothing, and is dropped.
+fn misfire(given: &api::Misfire, is_periodic: bool, has_period: bool) -> Result<Misfire, Invalid> {
+    let api::Misfire { policy, grace, .. } = *given;
+    let policy = match MisfirePolicy::from(policy.unwrap_or_default()) {
+        MisfirePolicy::All if !is_periodic || has_period => MisfirePolicy::default(),
+        stated => stated,
+    };
     // Responses and exports show the default policy beside a grace, so it is accepted.
     if policy != MisfirePolicy::default() && !is_periodic {
         return Err(malformed(

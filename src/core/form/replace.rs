@@ -7,7 +7,7 @@
 use crate::form::error::DefinitionError;
 use crate::form::json::{is_written_back, value_at};
 use crate::form::{fixed_delay, read, retry, show};
-use crate::task::{Definition, Delivery, Misfire, Overlap, Schedule};
+use crate::task::{Definition, Delivery, MisfirePolicy, Overlap, Schedule};
 use crate::template::uses_last_success;
 use xcron_types::json::merge::merge;
 use xcron_types::json::{Invalid, malformed};
@@ -86,7 +86,8 @@ pub(crate) fn excludes_period(definition: &Definition) -> bool {
     let callback = &definition.callback;
     !definition.schedule.is_periodic()
         || definition.schedule == Schedule::Manual
-        || definition.misfire != Misfire::default()
+        || definition.misfire.policy == MisfirePolicy::Skip
+        || definition.misfire.grace_ms.is_some()
         || definition.overlap != Overlap::QueueOne
         || definition.delivery == Delivery::AtMostOnce
         || callback.batch_max().is_some()

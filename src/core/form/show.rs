@@ -49,7 +49,8 @@ pub fn spec(stored: &Definition, url: impl Fn(&str) -> Cow<'_, str>) -> Result<a
     shown.name = (!name.is_empty()).then(|| name.clone());
     shown.labels = labels.iter().cloned().collect();
     shown.schedule = schedule_spec(stored);
-    shown.misfire = (*misfire != Misfire::default()).then(|| self::misfire(*misfire));
+    let has_notable_misfire = *misfire != Misfire::default() || stored.default_misfire_policy() != misfire.policy;
+    shown.misfire = has_notable_misfire.then(|| self::misfire(*misfire));
     shown.overlap = unless(*overlap, &Overlap::standard(kind.is_periodic())).map(Into::into);
     shown.callback = self::callback(callback, url)?;
     if has_literal_placeholders(stored) {

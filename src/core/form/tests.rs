@@ -205,7 +205,7 @@ fn wrong_schedules_are_refused_with_their_field() {
         ),
         (
             r#""after":"1m""#,
-            r#","misfire":{"policy":"all"}"#,
+            r#","misfire":{"policy":"skip"}"#,
             "a timer supports only `misfire.grace`",
         ),
         (

@@ -47,5 +47,5 @@ pub(super) fn is_stored<V: View>(rule: ApplyRule, view: &V) -> Result<bool, V::E
 
 /// Whether the group behind `view` has applied [`super::begin_current_rules`].
 pub fn has_current_rules<V: View>(view: &V) -> Result<bool, V::Error> {
-    is_stored(ApplyRule::FindFailures, view)
+    is_stored(ApplyRule::FiveRules, view)
 }

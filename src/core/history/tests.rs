@@ -57,7 +57,7 @@ fn the_markers_are_frozen() {
         (20, vec![], vec![1]),
         (12, b"causes".to_vec(), vec![1]),
         (12, b"work".to_vec(), vec![1]),
-        (12, b"find".to_vec(), vec![1]),
+        (12, b"five".to_vec(), vec![1]),
     ];
     assert_eq!(markers, expected);
 }

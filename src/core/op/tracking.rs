@@ -96,7 +96,7 @@ pub enum TrackingOp {
         dues_ms: Vec<u64>,
     },
     /// Turns on all rules of [`crate::history`].
-    FindFailures,
+    FiveRules,
 }
 
 /// Due times that are skipped and become open failures ([`crate::features::lost`]).
@@ -215,7 +215,7 @@ impl TrackingOp {
             | Self::Freeze(_)
             | Self::KeepCauses
             | Self::KeepWork
-            | Self::FindFailures
+            | Self::FiveRules
             | Self::SaveOutput { .. }
             | Self::DropOutput { .. }
             | Self::MarkSpent { .. }

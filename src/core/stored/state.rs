@@ -68,6 +68,7 @@ sections! {
     HAS_REVISIONS = 41,
     RUN_BODIES = 42,
     MISSED_IN_DOUBT = 43,
+    OWED_RETRIES = 44,
 }
 
 #[derive(Serialize, Deserialize)]
@@ -136,6 +137,7 @@ pub fn encode_state(state: &TaskState) -> Vec<u8> {
     sections.put(RUN_BODIES, unless_default(&state.run_bodies));
     let missed_in_doubt_before = state.any_ledger().map_or(0, |ledger| ledger.missed_in_doubt_before);
     sections.put(MISSED_IN_DOUBT, unless_default(&missed_in_doubt_before));
+    sections.put(OWED_RETRIES, state.has_owed_retries.then_some(()));
     let record = StateV1 {
         target: state.target,
         revision: state.revision,
@@ -219,6 +221,7 @@ pub fn decode_state(bytes: &[u8]) -> Result<TaskState, RecordError> {
         failures: FailureStore::of(failed, sections.get(WHAT, FAILURE_RANGES)?.unwrap_or_default(), retried),
         live: record.live.into_owned(),
         run_failures: sections.get(WHAT, RUN_FAILURES)?.unwrap_or_default(),
+        has_owed_retries: sections.has(OWED_RETRIES),
         outcomes: record.outcomes.into_owned(),
         attempts: AttemptRecord::with_log_indexes(record.attempts.into_owned(), sections.get(WHAT, LOG_INDEXES)?),
         begun: sections.get(WHAT, BEGUN)?.unwrap_or(0),

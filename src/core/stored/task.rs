@@ -10,7 +10,7 @@ use crate::retry::RetryPolicy;
 use crate::secondary_index;
 use crate::stored::schedule::{ExclusionV1, ScheduleV1, joined, others};
 use crate::stored::sections::{Sections, sections};
-use crate::stored::{RecordError, decode, raw_bytes, versioned};
+use crate::stored::{RecordError, decode, implied, raw_bytes, versioned};
 use crate::target::{flow_of, target_in};
 use crate::task::{
     Api, BodyForm, Bounds, CalendarUse, Callback, Definition, DefinitionSummary, Delivery, Dialect, HistoryLimit,
@@ -22,6 +22,8 @@ use xcron_types::task::Capture;
 
 const TASK_V1: u8 = 1;
 const WHAT: &str = "task";
+/// The content of the section `CHOSEN` for a task whose policies need no correction.
+const CHOSEN_POLICIES: u8 = 1;
 
 // The sections of a definition. Append-only.
 sections! {
@@ -57,9 +59,10 @@ sections! {
     DIALECT = 28,
     TIMEZONE = 29,
     CALENDAR = 30,
-    /// The client has chosen the zones of the exclusions. Without this section, they were filled in without regard to
-    /// `CRON_TZ=`.
-    CHOSEN_ZONES = 31,
+    /// The client has chosen values that a reader would otherwise correct. Without this section, the zones of the
+    /// exclusions were filled in without regard to `CRON_TZ=`. Unless it has the byte [`CHOSEN_POLICIES`], the task has
+    /// the policies of `implied.rs`. A new section for that would prevent a downgrade.
+    CHOSEN = 31,
     /// Only between nodes.
     OUTSET = 32,
     OWNER = 33,
@@ -251,8 +254,12 @@ impl TryFrom<DefinitionRecord<'_>> for Definition {
 
     fn try_from(record: DefinitionRecord<'_>) -> Result<Self, RecordError> {
         let mut definition = Self::as_written(&record)?;
-        if !definition.bounds.exclude.is_empty() && !record.sections.has(CHOSEN_ZONES) {
+        if !definition.bounds.exclude.is_empty() && !record.sections.has(CHOSEN) {
             definition.rezone_exclusions();
+        }
+
+        if !matches!(record.sections.get(WHAT, CHOSEN), Ok(Some(CHOSEN_POLICIES))) {
+            implied::state_policies(&mut definition);
         }
         Ok(definition)
     }
@@ -339,7 +346,11 @@ fn put_later_sections(sections: &mut Sections<'_>, definition: &Definition) {
     sections.put(DIALECT, (*dialect != Dialect::Linux).then_some(*dialect as u8));
     sections.put(TIMEZONE, timezone.as_ref());
     sections.put(CALENDAR, calendar.as_ref().map(|used| (&used.name, used.choice)));
-    sections.put(CHOSEN_ZONES, definition.has_overridden_exclusion().then_some(()));
+    if implied::has_other_policies(definition) {
+        sections.put(CHOSEN, Some(CHOSEN_POLICIES));
+    } else {
+        sections.put(CHOSEN, definition.has_overridden_exclusion().then_some(()));
+    }
     sections.put(OUTSET, definition.outset.as_ref());
     sections.put(OWNER, definition.owner.as_ref());
     sections.put(PERIOD, definition.period.as_ref());
@@ -535,7 +546,7 @@ pub fn has_rezoned_exclusion(bytes: &[u8]) -> bool {
         .ok()
         .map(|task| task.definition);
     let written = record
-        .filter(|record| !record.sections.has(CHOSEN_ZONES))
+        .filter(|record| !record.sections.has(CHOSEN))
         .map(|record| Definition::as_written(&record));
     written.is_some_and(|written| written.is_ok_and(|definition| definition.has_overridden_exclusion()))
 }

@@ -3,7 +3,7 @@
 use crate::reason::Reason;
 use crate::task::fire::{FireKey, LiveFire, Phase};
 use crate::task::parked::ParkedRun;
-use crate::task::run_failures::{FailureClass, RunFailures};
+use crate::task::run_failures::RunFailures;
 use crate::task::state::TaskState;
 use xcron_types::limits::TOUCH_BEFORE_MS;
 
@@ -11,6 +11,15 @@ impl TaskState {
     /// When a client last changed the task or started one of its runs.
     pub(crate) fn last_write_ms(&self) -> Option<u64> {
         self.idempotency_records.last().map(|write| write.at_ms)
+    }
+
+    /// Whether a client has asked for the next attempt of the run `fire` at its present time.
+    pub fn is_requested(&self, fire: FireKey) -> bool {
+        let Some(run) = self.live.iter().find(|live| live.fire == fire) else {
+            return self.is_touched;
+        };
+        let is_at_write = self.idempotency_records.iter().any(|write| write.at_ms == run.at_ms());
+        is_at_write || (run.attempts == 0 && !fire.trigger.is_scheduled())
     }
 
     /// The time from which a run's age counts towards `max_age`. The due time of a redrive or a backfill is old on
@@ -25,26 +34,19 @@ impl TaskState {
         }
     }
 
-    /// The record of the run `fire`, including its attempt number `attempt`, which has failed at `at_ms`.
-    pub(crate) fn failures_with(&self, fire: FireKey, attempt: u16, kind: FailureClass, at_ms: u64) -> RunFailures {
-        let stored = self.run_failures.iter().find(|failures| failures.fire == fire);
-        let mut failures = match stored {
+    /// The record of the run `fire` before its attempt number `attempt`, which has failed at `at_ms`.
+    pub(crate) fn failures_before(&self, fire: FireKey, attempt: u16, at_ms: u64) -> RunFailures {
+        match self.run_failures.iter().find(|failures| failures.fire == fire) {
             Some(stored) if attempt > 1 => *stored,
             _ => self.unrecorded_failures(fire, attempt, at_ms),
-        };
-
-        if kind == FailureClass::Unhandled {
-            failures.unhandled = failures.unhandled.saturating_add(1);
-        } else {
-            failures.first_handled_ms.get_or_insert(at_ms);
         }
+    }
 
-        if kind == FailureClass::Futile {
-            failures.futile_since_ms.get_or_insert(at_ms);
-        } else {
-            failures.futile_since_ms = None;
+    /// Records that something, such as a pause, has kept the next attempt of `run` from starting before `until_ms`.
+    pub(crate) fn note_held_until(&mut self, run: &LiveFire, until_ms: u64) {
+        if let Some(failures) = self.run_failures.iter_mut().find(|failures| failures.fire == run.fire) {
+            failures.postpone(run.held_ms(until_ms));
         }
-        failures
     }
 
     /// Assumes the worst of the attempts before number `attempt`, which have left no record.
@@ -79,9 +81,17 @@ impl TaskState {
 }
 
 impl LiveFire {
+    /// For how long the run's retry has been held, if it starts at `start_ms`.
+    pub(crate) fn held_ms(&self, start_ms: u64) -> u64 {
+        match self.phase {
+            Phase::Retrying { at_ms, .. } => start_ms.saturating_sub(at_ms),
+            Phase::Queued { .. } | Phase::Claimed { .. } | Phase::Running { .. } => 0,
+        }
+    }
+
     /// Whether the run is waiting for a rerun after its job lost its heartbeat, in which case the work may already be
     /// done.
-    pub(crate) fn is_in_doubt(&self) -> bool {
+    pub fn is_in_doubt(&self) -> bool {
         matches!(
             self.phase,
             Phase::Retrying {

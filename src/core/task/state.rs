@@ -79,6 +79,7 @@ pub struct IdempotencyRecord {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct TaskState {
     pub target: Target,
     /// Revision of the definition.
@@ -112,6 +113,8 @@ pub struct TaskState {
     pub live: Vec<LiveFire>,
     /// At most one record for each of those fires.
     pub run_failures: Vec<RunFailures>,
+    /// Whether scheduled runs wait for a retry, and every due time counts. Those runs then hold back no other.
+    pub has_owed_retries: bool,
     /// The newest final outcomes, oldest first; at most `OUTCOMES_KEPT`. The pages have those before them.
     pub outcomes: Vec<Outcome>,
     /// The newest attempts of the live fires and of these outcomes, oldest first; at most `ATTEMPTS_KEPT`.
@@ -176,6 +179,7 @@ impl TaskState {
             repeated: 0,
             live: Vec::new(),
             run_failures: Vec::new(),
+            has_owed_retries: false,
             outcomes: Vec::new(),
             attempts: Vec::new(),
             results: Vec::new(),

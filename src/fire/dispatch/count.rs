@@ -98,7 +98,7 @@ impl Dispatcher {
     /// Counts the attempt of one run.
     pub(super) fn count_run(&self, target: Target, (task, attempt): (&LoadedTask, DueAttempt), ended: EndedAttempt) {
         let (parts, began_ms) = (&self.0.parts, ended.at_ms - ended.took_ms);
-        let expected_ms = attempt.since_ms(&task.state, began_ms).max(task.after_pause.until_ms);
+        let expected_ms = attempt.since_ms(&task.state, began_ms).max(task.paused_until_ms);
         let lateness_ms = began_ms.saturating_sub(expected_ms);
         parts.metrics.attempted(lateness_ms, attempt.attempt);
         parts.metrics.answers.inc(class(&ended.answer));

@@ -1,5 +1,5 @@
 //! Notes what alerts must know of successful runs: that their target works, and whether they finished after their
-//! deadline (`core/features/overdue/late.rs`).
+//! deadline (`core/features/overdue/late.rs`). Also notes the work that is lost without an open failure.
 
 use std::sync::OnceLock;
 
@@ -9,9 +9,12 @@ use crate::dispatch::Dispatcher;
 use crate::dispatch::loaded_task::LoadedTask;
 use xcron_cluster::router::KnownDirectory;
 use xcron_core::features::alerts::successes::{Successes, WatchedTargets};
-use xcron_core::features::overdue::late::{FinishedRun, LateWork};
-use xcron_core::task::{FireKey, Trigger};
+use xcron_core::features::overdue::late::{FinishedRun, LateWork, Loss};
+use xcron_core::op::{AttemptResult, RecordAttempt};
+use xcron_core::reason::Reason;
+use xcron_core::task::{FireKey, Trigger, Verdict};
 use xcron_types::health::HealthFinding;
+use xcron_types::limits::RESULTS_MAX;
 
 #[derive(Default)]
 pub(super) struct LateRuns {
@@ -57,12 +60,34 @@ impl Dispatcher {
         self.note_if_late(task, fire, finished_ms);
     }
 
+    /// Adds the work to the health report that `record` loses without leaving an open failure, if there is any.
+    pub(super) fn note_lost_work(&self, task: &LoadedTask, record: &RecordAttempt) {
+        let note = |loss, url: &str| {
+            let Some(directory) = self.known_directory() else {
+                return;
+            };
+            let run = FinishedRun::new(&task.id, &task.state, record.of.fire, record.at_ms);
+            let mut work = self.0.late_runs.work.lock();
+            work.add_loss(&run, loss, url, &task.labels, &directory);
+        };
+
+        let is_skipped_as_late = matches!(record.reason, Reason::Grace | Reason::Misfire);
+        if is_skipped_as_late || (record.result == AttemptResult::Unknown && task.state.is_recurring()) {
+            note(Loss::SkippedRun, &task.url);
+        }
+        if let Some(url) = &task.on_result
+            && loses_notification(task, record)
+        {
+            note(Loss::Notification, url);
+        }
+    }
+
     /// Adds a run to the health report if it has finished after its deadline, unless that delay was already reported.
     fn note_if_late(&self, task: &LoadedTask, fire: FireKey, finished_ms: u64) {
         let mut run = FinishedRun::new(&task.id, &task.state, fire, finished_ms);
         run.created_ms = task.created_ms;
         run.overdue_after_ms = task.overdue_after_ms;
-        run.paused_until_ms = task.after_pause.until_ms;
+        run.paused_until_ms = task.paused_until_ms;
         run.task = task.stored_task.as_deref();
         let Some(delay_ms) = run.unreported_delay_ms() else {
             return;
@@ -76,4 +101,20 @@ impl Dispatcher {
                 .add(&run, delay_ms, &task.url, &task.labels, &directory);
         }
     }
+}
+
+/// Whether `record` gives a notification up, or ends a run for whose notification the task has no room.
+fn loses_notification(task: &LoadedTask, record: &RecordAttempt) -> bool {
+    let verdict = match record.result {
+        AttemptResult::Retry { .. } => return false,
+        AttemptResult::Delivered | AttemptResult::DeliveredLast => Verdict::Delivered,
+        AttemptResult::Failed | AttemptResult::Stop => Verdict::Failed,
+        AttemptResult::Unknown | AttemptResult::Withheld | AttemptResult::Skipped => Verdict::Skipped,
+    };
+    if record.of.fire.trigger == Trigger::Result {
+        return verdict != Verdict::Delivered;
+    }
+
+    let is_wanted = (task.state.definition_summary.on_result).is_some_and(|call| call.when.includes(verdict));
+    is_wanted && task.state.results.len() >= RESULTS_MAX
 }

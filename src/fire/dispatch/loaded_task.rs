@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use crate::dispatch::Queued;
-use crate::dispatch::timed_pauses::AfterPause;
 use xcron_core::due::{DueAttempt, Rules};
 use xcron_core::flow::flow_key_of;
 use xcron_core::form::result_body;
@@ -29,7 +28,8 @@ pub(super) struct LoadedTask {
     pub(super) created_ms: u64,
     pub(super) labels: Vec<(String, String)>,
     pub(super) overdue_after_ms: Option<u64>,
-    pub(super) after_pause: AfterPause,
+    /// The end of the latest pause with an end of the task's flows, or 0.
+    pub(super) paused_until_ms: u64,
     /// How long the task is kept after its end, in milliseconds.
     pub(super) retention_ms: u64,
     pub(super) url: Arc<str>,

@@ -7,7 +7,7 @@ use crate::dispatch::loaded_task::{EndedAttempt, LoadedTask};
 use crate::dispatch::{Dispatcher, Queued};
 use crate::recovery::{ROUND_INTERVAL_MS, ResponseKind};
 use xcron_core::due::DueAttempt;
-use xcron_core::features::recovery::{park, route_of};
+use xcron_core::features::recovery::{park, route_of, routes_of_target};
 use xcron_core::op::{AttemptResult, RecordAttempt};
 use xcron_core::retry::RetryDecision;
 use xcron_core::task::parked::{ParkedRun, Route, is_unavailable, position_of};
@@ -29,7 +29,7 @@ impl Dispatcher {
     }
 
     /// Reports how an attempt ended to the recovery logic, which retries failed runs early once their receiver works
-    /// again. Does nothing unless the task has persistent retries.
+    /// again.
     ///
     /// `log_record` is about to be written to the Raft log, and holds the attempt's result and any retry time. This
     /// function may move that retry earlier.
@@ -43,14 +43,19 @@ impl Dispatcher {
         decision: &RetryDecision,
         log_record: &mut RecordAttempt,
     ) -> Option<Box<ParkedRun>> {
+        let response = classify_response(attempt, log_record);
+        if response == ResponseKind::Success {
+            let routes = routes_of_target(task.id.namespace(), &task.state, log_record.of.fire.trigger);
+            let position = position_of(log_record.of.key, log_record.of.fire);
+            self.0.recovery.note_success_at_target(routes, position);
+        }
         if !task.retry.is_persistent() {
             return None;
         }
 
         // A route groups the runs that probably recover together, because they call the same part of a receiver.
         let route = route_of(task.id.namespace(), &task.state, log_record.of.fire.trigger, &task.url);
-        let should_retry_early =
-            self.report_to_recovery(route, task, classify_response(attempt, log_record), log_record);
+        let should_retry_early = self.report_to_recovery(route, task, response, log_record);
 
         if should_retry_early {
             bring_retry_forward(log_record, attempt.at_ms, decision.not_before_ms);

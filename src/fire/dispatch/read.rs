@@ -89,25 +89,15 @@ impl Dispatcher {
 
     /// Takes from a stored task the settings that its attempts need, and fills in this node's defaults for those that
     /// the task does not set.
-    fn build_loaded_task(
-        &self,
-        run: Queued,
-        stored: Task,
-        state: TaskState,
-        mut schedule_rules: Rules,
-    ) -> Box<LoadedTask> {
+    fn build_loaded_task(&self, run: Queued, stored: Task, state: TaskState, schedule_rules: Rules) -> Box<LoadedTask> {
         // The dispatcher's `parts` include the node-wide settings for capture, retry and retention.
         let defaults = &self.0.parts;
         // `stored` is taken apart below. Keep a whole copy if one is needed to fill in a template or compute periods.
         let stored_task = copy_if_has_template_or_periods(&stored, &state);
 
-        let after_pause = self.after_pause(&stored, &state);
-        if after_pause.keeps_due_time {
-            schedule_rules.misfire.policy = MisfirePolicy::All;
-        }
-
+        let paused_until_ms = self.paused_until_ms(&stored);
         let definition = stored.definition;
-        let retry = RetryPlan::of(&definition, defaults.retry).after_pause(after_pause.until_ms);
+        let retry = RetryPlan::of(&definition, defaults.retry).after_pause(paused_until_ms);
         let callback = definition.callback;
         // The rules say which responses count as success, and what to keep of them.
         let response_rules = Reading::of(&callback, defaults.capture);
@@ -133,7 +123,7 @@ impl Dispatcher {
             flow: definition.flow,
             labels: definition.labels,
             overdue_after_ms: definition.overdue_after_ms,
-            after_pause,
+            paused_until_ms,
             method: callback.method,
             headers: callback.headers.into_iter().chain(content_type).collect(),
             body: Bytes::from(callback.body),
@@ -230,13 +220,6 @@ impl Dispatcher {
             return Step::retry_later();
         }
 
-        // A due time that a pause has held is no misfire, even if the group's leader has changed meanwhile.
-        let able_to_send_since_ms = if task.after_pause.keeps_due_time {
-            0
-        } else {
-            able_to_send_since_ms
-        };
-
         // If the task's state needs an update, that takes the place of the attempt, and usually yields `ReloadTask`.
         // A notification to the task's `on_result` URL does not depend on that state.
         let is_notification = run.is_result_notification();
@@ -261,7 +244,7 @@ impl Dispatcher {
             self.find_due_attempts(task, &task.rules, able_to_send_since_ms, now_ms)
                 .await
         };
-        let step = self.first_due_step(run, task, &due);
+        let step = self.first_due_step(run, task, &due, now_ms);
 
         if let Step::Due { attempt, .. } = step
             && attempt.skipped.count() > 0
@@ -347,10 +330,23 @@ impl Dispatcher {
 
     /// Decides whether to make the first of the task's `due` attempts now. If nothing is to be sent, the result says
     /// what to record, and when to look at the task again.
-    fn first_due_step(&self, run: Queued, task: &LoadedTask, due: &DueNow) -> Step {
-        let Some(&attempt) = due.attempts.first() else {
-            let when_to_revisit = match due.waits_until_ms {
-                // The run waits for an earlier run of the task.
+    fn first_due_step(&self, run: Queued, task: &LoadedTask, due: &DueNow, now_ms: u64) -> Step {
+        if let Some(report) = self.end_or_postpone_waiting_run(run, task, due, now_ms) {
+            return Step::SendNothing(report);
+        }
+
+        // A run that a person has asked for does not wait behind one that an exclusion holds.
+        let startable = due
+            .attempts
+            .iter()
+            .find(|attempt| task.excluded_until_ms(attempt, now_ms).is_none());
+        let Some(&attempt) = startable else {
+            let excluded_until_ms = due
+                .attempts
+                .first()
+                .and_then(|attempt| task.excluded_until_ms(attempt, now_ms));
+            let when_to_revisit = match excluded_until_ms.or(due.waits_until_ms) {
+                // The run waits for the end of an exclusion, or for an earlier run of the task.
                 Some(until_ms) => NextStep::Defer(until_ms),
                 // Nothing is due after all, for example because the clock was set back.
                 None => NextStep::wait_for_stored_timers(run, &task.state),

@@ -14,11 +14,12 @@ use xcron_core::batch;
 use xcron_core::due::DueAttempt;
 use xcron_core::features::jobs::ACCEPTED;
 use xcron_core::features::overdue::gone;
+use xcron_core::history::has_current_rules;
 use xcron_core::intent::passed;
 use xcron_core::op::calendar::Preconditions;
 use xcron_core::op::{AttemptResult, Claim, EncodedOps, FireRef, Op, RecordAttempt, Reply, Resume, Stamp};
 use xcron_core::reason::Reason;
-use xcron_core::retry::{Attempted, TargetAnswer};
+use xcron_core::retry::{Attempted, RetryPlan, TargetAnswer};
 use xcron_core::task::{FireKey, LiveFire, Outcome, TaskState, Trigger};
 use xcron_outbound::deliver::{LocalLimit, traceparent};
 use xcron_runtime::events::Event;
@@ -56,6 +57,7 @@ impl Dispatcher {
             None => answer,
         };
         let attempted = Attempted {
+            key: fire.key,
             fire: attempt.fire,
             attempt: attempt.attempt,
             answer: judged,
@@ -67,7 +69,8 @@ impl Dispatcher {
             elapsed_ms: ended.elapsed_ms,
             next_due_ms: attempt.next_due_ms,
         };
-        let decision = task.retry.decide(&task.state, &attempted, random);
+        let plan = if is_delivered { task.retry } else { plan_in(group, task) };
+        let decision = plan.decide(&task.state, &attempted, random);
         let decided = decision.result;
         let result = match decided {
             // Whatever `success` lists.
@@ -108,6 +111,7 @@ impl Dispatcher {
             parts.metrics.retries.inc();
         }
         log_span(task, &settle);
+        self.note_lost_work(task, &settle);
         self.log_failure(task, &settle);
 
         let parked = self.note_attempt_and_park(task, ended, &decision, &mut settle);
@@ -126,10 +130,12 @@ impl Dispatcher {
         reason: Reason,
     ) -> RecordAttempt {
         let at_ms = self.0.parts.trusted_clock.best_ms();
-        RecordAttempt {
+        let record = RecordAttempt {
             attempt: 0,
             ..report_of(fire, task, attempt, reason, at_ms)
-        }
+        };
+        self.note_lost_work(task, &record);
+        record
     }
 
     /// The report of a fire that was claimed and has no report.
@@ -143,6 +149,7 @@ impl Dispatcher {
             ..report_of(fire, task, claimed, Reason::Unknown, at_ms)
         };
         self.log_failure(task, &settle);
+        self.note_lost_work(task, &settle);
         settle
     }
 
@@ -160,7 +167,7 @@ impl Dispatcher {
     }
 
     /// Logs a failed fire, with a limit for each target.
-    fn log_failure(&self, task: &LoadedTask, settle: &RecordAttempt) {
+    pub(super) fn log_failure(&self, task: &LoadedTask, settle: &RecordAttempt) {
         if !matches!(
             settle.result,
             AttemptResult::Failed | AttemptResult::Stop | AttemptResult::Unknown
@@ -355,6 +362,15 @@ impl Dispatcher {
     }
 }
 
+/// The task's retry plan, which must count attempts as the replicas of its `group` do.
+fn plan_in(group: &Group, task: &LoadedTask) -> RetryPlan {
+    match has_current_rules(group.store().as_ref()) {
+        Ok(false) => task.retry.during_upgrade(),
+        // If the rules are unknown, it is safer to count the attempt.
+        Ok(true) | Err(_) => task.retry,
+    }
+}
+
 /// Whether this answer accepts a job, if the task has `completion`.
 pub(super) fn is_acceptance(answer: &TargetAnswer) -> bool {
     matches!(answer, TargetAnswer::Status { code: ACCEPTED, .. })
@@ -381,7 +397,13 @@ fn log_span(task: &LoadedTask, settle: &RecordAttempt) {
 }
 
 /// A report that no byte was sent and the due is skipped, for others to be made of.
-fn report_of(fire: Queued, task: &LoadedTask, attempt: DueAttempt, reason: Reason, at_ms: u64) -> RecordAttempt {
+pub(super) fn report_of(
+    fire: Queued,
+    task: &LoadedTask,
+    attempt: DueAttempt,
+    reason: Reason,
+    at_ms: u64,
+) -> RecordAttempt {
     RecordAttempt {
         of: fire_ref(fire, task.state.revision, attempt),
         attempt: attempt.attempt,

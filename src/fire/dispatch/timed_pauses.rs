@@ -1,4 +1,4 @@
-//! Sends the work that a flow's pause with an end has held as if it had not been late (`core/directory/timed_pauses.rs`).
+//! Keeps the work that a flow's pause with an end has held from counting as late (`core/directory/timed_pauses.rs`).
 
 use std::sync::atomic::Ordering;
 
@@ -7,19 +7,7 @@ use crate::window::Window;
 use xcron_cluster::raft::Group;
 use xcron_core::apply::View;
 use xcron_core::directory::Directory;
-use xcron_core::task::{Task, TaskState};
-
-/// How long after a pause new due times may still be waiting behind its backlog. A shorter pause gets its own length.
-const CATCH_UP_MS_MAX: u64 = 15 * 60_000;
-
-/// The effect of timed flow pauses on a task's next attempts.
-#[derive(Clone, Copy, Default)]
-pub(super) struct AfterPause {
-    /// The end of the latest pause, or 0. Lateness and the age of a retry count from then at the earliest.
-    pub(super) until_ms: u64,
-    /// Whether a pause has held up the task's next due time, which therefore runs even if later ones have come.
-    pub(super) keeps_due_time: bool,
-}
+use xcron_core::task::Task;
 
 impl Dispatcher {
     /// The time by which this node decides whether a pause has ended.
@@ -42,18 +30,10 @@ impl Dispatcher {
         self.0.wanted.notify_one();
     }
 
-    pub(super) fn after_pause(&self, task: &Task, state: &TaskState) -> AfterPause {
-        let mut after = AfterPause::default();
-        let Some(directory) = self.known_directory() else {
-            return after;
-        };
-
-        for pause in directory.timed_pauses_of(task) {
-            let caught_up_ms = pause.end + pause.end.saturating_sub(pause.start).min(CATCH_UP_MS_MAX);
-            after.until_ms = after.until_ms.max(pause.end);
-            after.keeps_due_time |= state.next_start_ms().is_some_and(|start_ms| start_ms <= caught_up_ms);
-        }
-        after
+    /// The end of the latest pause with an end of the task's flows, or 0. Lateness counts from then at the earliest.
+    pub(super) fn paused_until_ms(&self, task: &Task) -> u64 {
+        self.known_directory()
+            .map_or(0, |directory| directory.paused_until_ms(task))
     }
 
     /// Age of the oldest due time without an outcome in the groups that this node leads, in milliseconds. For a run

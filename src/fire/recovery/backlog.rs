@@ -7,6 +7,7 @@
 //! |---|---|---|
 //! | testing: one run is woken in each round | one of the set's runs succeeds, or the receiver responds again | waking |
 //! | testing, if untried | any request of the route succeeds | waking |
+//! | testing, if untried | a request succeeds on another path of the target, after a whole round without a success there | waking |
 //! | testing, if suspects | a wake of the untried runs ends with credit to spare | waking |
 //! | waking (`wake.rs`) | no runs are left, or too many fail | testing |
 //!
@@ -106,12 +107,19 @@ pub(super) struct Backlog {
     has_overlooked_runs: bool,
     /// How many wakes in a row have run out of credit, as happens while the receiver flaps.
     failed_wakes_in_a_row: u32,
+    /// The rounds that have begun since a request last succeeded at the route's target, on any path.
+    rounds_without_success: u32,
+    /// Whether a request of the route itself has succeeded since it has had parked runs.
+    has_succeeded: bool,
+    /// Whether a success at the route's target has started a wake, although the route itself had not succeeded yet.
+    was_woken_by_target: bool,
     parked_sets: [SetState; 2],
 }
 
 impl Backlog {
     /// Starts, advances or ends the wakes (early retries of the waiting runs), given the results of the last round.
     pub(super) fn begin_round(&mut self) {
+        self.rounds_without_success = self.rounds_without_success.saturating_add(1);
         self.start_over_if_runs_were_overlooked();
 
         for parked_set in ParkedSet::ALL {
@@ -207,6 +215,12 @@ impl Backlog {
     ///
     /// `position` identifies the run and sorts it by due time. `was_parked` means that the run had a long backoff.
     pub(super) fn note_attempt(&mut self, position: DueOrder, response: ResponseKind, was_parked: bool) -> bool {
+        // The runs that failed in a wake before their own path had ever worked are no suspects.
+        if response == ResponseKind::Success && !self.has_succeeded {
+            self.has_succeeded = true;
+            self.has_overlooked_runs |= self.was_woken_by_target && self.untried_from > 0 && !self.is_waking();
+        }
+
         for parked_set in ParkedSet::ALL {
             let early_retry = self.state(parked_set).woken.remove(&position);
             if let Some(run) = early_retry {
@@ -218,6 +232,15 @@ impl Backlog {
             self.note_ordinary_success(position, was_parked);
         }
         false
+    }
+
+    /// Records that the run at `position` has succeeded on any path of this route's target. If nothing has succeeded there
+    /// for a whole round, the target may have been down, so the next round wakes this route's runs.
+    pub(super) fn note_success_at_target(&mut self, position: DueOrder) {
+        if std::mem::take(&mut self.rounds_without_success) > 1 {
+            self.was_woken_by_target = !self.has_succeeded;
+            self.state(ParkedSet::Untried).ordinary_success = Some(position);
+        }
     }
 
     /// Records the success of a run that was not retried early. The next round then retries the failed runs that are

@@ -74,8 +74,8 @@ object! {
         /// The HTTP request that each run sends.
         callback: Callback => CallbackPatch,
         /// How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick` (3 attempts
-        /// within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three days, with at most 25
-        /// attempts that reach the handler.
+        /// within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three days, with 12
+        /// attempts in the first hour, and then one in each hour.
         #[schemars(transform = flatten_union)]
         retry: Option<RetryRule> => RetryRule<RetryPatch>,
         /// `at_least_once` (default) sends a callback again if its result is unknown. `at_most_once` never sends it again once a byte
@@ -294,10 +294,10 @@ pub struct DeleteTask {
 object! {
     /// How to handle runs that could not start on time.
     pub struct Misfire {
-        /// Which missed runs of a recurring task still start: `latest` (default), `skip` for none, or `all`.
+        /// Which due times of a recurring task count: `all`, only the `latest`, or `skip` for the latest unless it is late.
+        /// Default: `all` if the callback has a `due` placeholder and no `last_success`, and otherwise `latest`.
         policy: Option<MisfirePolicy> => MisfirePolicy,
-        /// Skip a run that would start more than this after its due time, up to `365d`. Runs are then retried only for ten
-        /// minutes by default. Default: no limit.
+        /// No automatic attempt starts later than this after the due time, up to `365d`. The run is then skipped. Default: no limit.
         grace: Option<Duration> => Duration,
     }
 
@@ -338,12 +338,12 @@ named_enum! {
     #[derive(Default)]
     #[non_exhaustive]
     pub enum MisfirePolicy {
-        /// The latest missed run starts, and the others are skipped.
+        /// Only the newest due time counts. Its run replaces one that waits, and its success closes earlier failures.
         #[default]
         Latest = "latest",
-        /// All missed runs are skipped, except one that is only a few seconds late.
+        /// Like `latest`, but no run starts more than ten seconds late, and a run is retried only for ten minutes by default.
         Skip = "skip",
-        /// All missed runs start, the oldest first.
+        /// Every due time counts. Runs start oldest first, and each that fails or is lost is an open failure.
         All = "all",
     }
 }

@@ -3,7 +3,7 @@
 //! A seed draws one script for each of three stories (`script.rs`). Many scripts share a node on the test clock, each in a namespace of
 //! its own (`stage.rs`). The law (`law.rs`) knows only what the operator, the receiver and the chat have seen, never the product's code.
 //!
-//! Six further laws have scripts of their own: `defaults.rs`, `periods.rs`, `overdue.rs`, `deploys.rs`, `chats.rs` and
+//! Five further laws have scripts of their own: `periods.rs`, `overdue.rs`, `deploys.rs`, `chats.rs` and
 //! `crowds.rs`.
 //!
 //! The receivers deduplicate by `webhook-id`, and at times refuse, lose responses, fail, crash or go silent. What the
@@ -30,7 +30,6 @@
 mod api;
 mod chats;
 mod crowds;
-mod defaults;
 mod deploys;
 mod expected;
 mod guides;

@@ -56,9 +56,9 @@ async fn held_runs_follow_the_misfire_policy_and_the_new_holidays() {
     setup.extend_calendar();
     assert_eq!(setup.sent_days(), "01 02 05 06 07 08");
 
-    let setup = Setup::with_ended_calendar(json!({})).await;
+    let setup = Setup::with_ended_calendar(json!({"misfire": {"policy": "latest"}})).await;
     setup.extend_calendar();
-    assert_eq!((setup.sent_days().as_str(), setup.open_ids().len()), ("01 08", 4));
+    assert_eq!((setup.sent_days().as_str(), setup.open_ids().len()), ("01 08", 0));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -21,7 +21,7 @@ impl Setup {
 
     /// The `webhook-id` of each open failure.
     pub(super) fn open_ids(&self) -> BTreeSet<String> {
-        let listed = self.types("runs --failed --limit 1000 -o id", 0, "");
+        let listed = self.types("runs --failed --limit 2000 -o id", 0, "");
         listed.lines().map(str::to_owned).collect()
     }
 
@@ -44,15 +44,20 @@ impl Setup {
         self.advance("1s");
     }
 
-    /// The task `t` has lost its first `count` minutes, and has run the next.
-    async fn with_lost_minutes(count: u32, policies: Value) -> Self {
+    /// The task `t` was held for `count` minutes and one more, and its flow has been resumed.
+    async fn with_held_minutes(count: u32, policies: Value) -> Self {
         let setup = Self::new().await;
         setup.put("flows/slow", json!({})).await;
         setup.dated_task("/ok/", "--every 1m --flow slow");
         setup.call(Method::PATCH, "/v1/tasks/t", policies).await;
-        setup.block_runs_for(&format!("{}m", count + 1)).await;
+        setup.block_runs_for(&format!("{}m5s", count + 1)).await;
         setup.unblock_runs().await;
         setup
+    }
+
+    /// The task `t` has lost its first 1,010 minutes, because a backlog may have only 1,000, and has run the next.
+    async fn with_lost_minutes() -> Self {
+        Self::with_held_minutes(1_010, json!({})).await
     }
 
     async fn retry_all(&self) {
@@ -116,15 +121,15 @@ async fn every_failed_run_that_names_its_date_is_listed_and_retried_with_its_id(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn every_lost_run_is_listed_and_retried_with_its_own_date() {
-    let setup = Setup::with_lost_minutes(300, json!({})).await;
+    let setup = Setup::with_lost_minutes().await;
     let lost = setup.open_ids();
-    assert_eq!(lost.len(), 300);
-    setup.types("check --strict", 1, "open_failures=300");
+    assert_eq!(lost.len(), 1_010);
+    setup.types("check --strict", 1, "open_failures=1010");
 
     setup.retry_all().await;
     assert!(setup.sent_ids("/ok/").is_superset(&lost));
     let dates = setup.days("t");
-    assert_eq!((dates.len(), BTreeSet::from_iter(&dates).len()), (301, 301));
+    assert_eq!((dates.len(), BTreeSet::from_iter(&dates).len()), (1_011, 1_011));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -134,7 +139,7 @@ async fn a_stated_skip_or_grace_leaves_no_failure() {
         json!({"misfire": {"grace": "1h"}}),
         json!({"overlap": "skip"}),
     ] {
-        let setup = Setup::with_lost_minutes(5, policies.clone()).await;
+        let setup = Setup::with_held_minutes(5, policies.clone()).await;
         assert_eq!(setup.open_ids().len(), 0, "{policies}");
     }
 }
@@ -162,22 +167,24 @@ async fn a_new_schedule_hides_no_lost_run() {
     setup.put("flows/slow", json!({})).await;
     setup.dated_task("/ok/", "--every 1m --flow slow");
     setup.block_runs_for("330s").await;
-    setup.types("task update t --every 7h", 0, "");
-    assert_eq!(setup.open_ids().len(), 5);
+    setup.types("task update t --every 7h", 2, "5 owed runs have not started");
+
+    setup.types("task update t --every 7h --open-runs keep", 0, "");
+    assert_eq!(setup.open_ids().len(), 3);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_resolve_closes_only_the_lost_runs_since_its_time() {
-    let setup = Setup::with_lost_minutes(20, json!({})).await;
+    let setup = Setup::with_lost_minutes().await;
     setup.types("task resolve --since 2027-01-01T00:16:00Z --note by-hand", 0, "");
     assert_eq!(setup.open_ids().len(), 15);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backfill_closes_the_lost_runs_that_it_repeats() {
-    let setup = Setup::with_lost_minutes(20, json!({})).await;
+    let setup = Setup::with_lost_minutes().await;
     let span = json!({"from": "2027-01-01T00:05:00Z", "to": "2027-01-01T00:10:00Z"});
     setup.call(Method::POST, "/v1/tasks/t/backfill", span).await;
     setup.advance("1s");
-    assert_eq!(setup.open_ids().len(), 15);
+    assert_eq!(setup.open_ids().len(), 1_005);
 }

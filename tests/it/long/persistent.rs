@@ -11,6 +11,7 @@ use crate::failures::Setup;
 mod defaults;
 mod guides;
 mod maintenance;
+mod rules;
 mod shop;
 
 /// A node, and a shop that is down.
@@ -88,18 +89,19 @@ async fn runs_that_always_fail_do_not_block_the_others() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn successes_on_one_path_do_not_wake_the_runs_of_a_broken_one() {
+async fn steady_successes_on_one_path_do_not_wake_the_runs_of_a_broken_one() {
     let outage = Outage::begin().await;
     outage.shop.repair();
     outage.create_many("price", 20, "/broken").await;
-    outage.node.advance("20m");
-    let failures = outage.shop.received().len();
-
     outage
         .create("poll", "/poll", json!({"schedule": {"after": null, "every": "5s"}}))
         .await;
-    let successes = outage.repair();
-    let probes = outage.shop.received().len() - failures - successes;
+    outage.node.advance("10m");
+    let requests_before = outage.shop.received().len();
+    let successes_before = outage.shop.succeeded().len();
+
+    let successes = outage.repair() - successes_before;
+    let probes = outage.shop.received().len() - requests_before - successes;
     assert!(
         successes >= 12 && (1..=5).contains(&probes),
         "{successes} successes, {probes} probes"
@@ -120,11 +122,11 @@ async fn a_run_waits_for_retry_after_but_not_for_its_backoff() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_run_that_has_timed_out_waits_three_timeouts() {
+async fn a_run_that_has_timed_out_waits_as_long_as_its_request_took() {
     let outage = Outage::begin().await;
     let callback = json!({"url": outage.node.sink.url("/hang/"), "timeout": "5s"});
     outage.create("t", "", json!({"callback": callback})).await;
-    outage.node.advance("15s");
+    outage.node.advance("5s");
     assert_eq!(outage.node.sink.count(), 1);
 
     outage.node.sink.release();
@@ -225,11 +227,13 @@ async fn runs_of_other_policies_keep_their_delays() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_recurring_task_leaves_no_failure_after_a_long_outage() {
+async fn a_recurring_task_sends_one_run_and_leaves_no_open_failure_after_a_long_outage() {
     let outage = Outage::of_task(json!({"schedule": {"after": null, "every": "1h"}})).await;
     outage.node.advance("1210m");
-    assert_eq!(outage.repair(), 2);
-    assert!(outage.node.get("/v1/tasks/t").await.contains(r#""failed":0"#));
+    assert_eq!(outage.repair(), 1);
+
+    assert!(outage.node.get("/v1/tasks/t").await.contains(r#""failed":19"#));
+    outage.node.types("check", 0, "");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -288,9 +292,8 @@ async fn the_health_report_names_only_a_wait_that_no_repair_shortens() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn due_times_behind_a_retry_are_skipped_as_overlaps_on_the_test_clock() {
-    let outage = Outage::of_task(json!({"schedule": {"after": null, "every": "1m"}})).await;
+    let outage = Outage::of_task(json!({"schedule": {"after": null, "every": "20s"}})).await;
     outage.node.advance("10m");
-    outage.repair();
 
     let task = outage.node.get("/v1/tasks/t").await;
     assert!(

@@ -344,7 +344,8 @@ async fn a_timer_stays_repaired_after_it_has_expired() {
 async fn a_resolution_keeps_its_note_when_the_run_has_left_the_history() {
     let mut play = Play::start().await;
     let callback = json!({"url": play.target});
-    let task = json!({"id": "schedule", "schedule": {"every": "1d"}, "history": {"max_fires": 4}, "retry": "none", "callback": callback});
+    let mut task = json!({"id": "schedule", "schedule": {"every": "1d"}, "history": {"max_fires": 4}, "retry": "none", "callback": callback});
+    task["misfire"] = json!({"policy": "all"});
     call(&mut play.browser, Method::POST, "/v1/tasks", task).await;
     play.advance(Duration::from_hours(24)).await;
     let run = play.runs().into_keys().next().expect("it has arrived");

@@ -161,9 +161,22 @@ fn describe(row: &BackupRow) -> (String, &[u8]) {
     }
 }
 
+/// A dated task and a crontab import are read with the policies that their release implied, which an encoding then states.
+fn encode_task_again(bytes: &[u8]) -> Result<Vec<u8>, RecordError> {
+    let task = stored::decode_task(bytes)?;
+    let encoded = stored::encode_task(&task);
+
+    let is_crontab_import = task.definition.labels.iter().any(|(name, _)| name == "crontab");
+    if is_crontab_import || task.definition.names_its_date() {
+        assert_eq!(stored::decode_task(&encoded)?, task);
+        return Ok(bytes.to_vec());
+    }
+    Ok(encoded)
+}
+
 fn encode_again(row: &BackupRow) -> Result<Vec<u8>, RecordError> {
     Ok(match row {
-        BackupRow::Task(_, bytes) => stored::encode_task(&stored::decode_task(bytes)?),
+        BackupRow::Task(_, bytes) => encode_task_again(bytes)?,
         BackupRow::State(_, bytes) => stored::encode_state(&stored::decode_state(bytes)?),
         BackupRow::History(_, _, bytes) => stored::encode_page(&stored::decode_page(bytes)?),
         BackupRow::Directory(bytes) => stored::encode_directory(&stored::decode_directory(bytes)?),

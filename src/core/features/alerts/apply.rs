@@ -283,8 +283,9 @@ impl<V: View> Batch<'_, V> {
             return Ok(Vec::new());
         };
 
-        // A run does not count as lost if the task's own misfire or overlap policy asked to skip it.
-        if conditions::is_by_policy(outcome, &task.definition) {
+        // A task with `overlap: skip` may skip most of its due times, so those do not count as lost.
+        let is_reported = outcome.reason != Reason::Overlap && self.follows(ApplyRule::FiveRules)?;
+        if conditions::is_by_policy(outcome, &task.definition) && !is_reported {
             findings.retain(|(_, finding)| finding.kind != EventKind::Lost);
         }
 

@@ -14,6 +14,7 @@ impl Rule {
     pub(super) fn asks_for(&self, kind: FindingKind) -> bool {
         match kind {
             FindingKind::Overdue | FindingKind::FinishedLate => self.when.reports_overdue(),
+            FindingKind::LostWork => self.when.lost || self.when.failed_after.is_some(),
             FindingKind::OpenFailures => self.when.failed_after.is_some(),
             _ => self.when.failed_after.is_some() || self.when.reports_overdue(),
         }
@@ -72,7 +73,7 @@ pub(super) fn is_unwatched(finding: &HealthFinding, directory: &Directory, dead_
     };
     // A channel without incidents gets only events, so it never hears of the other findings.
     let has_events = matches!(finding.kind, FindingKind::Overdue | FindingKind::OpenFailures);
-    let is_about_tasks = has_events || finding.kind == FindingKind::FinishedLate || finding.task.is_some();
+    let is_about_tasks = has_events || finding.kind.is_past() || finding.task.is_some();
 
     for (name, rule) in directory.rules_of(namespace) {
         if is_about_tasks && !finding.alert_rules.iter().any(|matching| matching == name) {

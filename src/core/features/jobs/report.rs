@@ -101,7 +101,7 @@ impl<V: View> Batch<'_, V> {
 
         if report.has_succeeded == Some(true) {
             let ticket = &report.ticket;
-            if self.follows(ApplyRule::FindFailures)? {
+            if self.follows(ApplyRule::FiveRules)? {
                 self.restore_paged_failure(ticket.key, ticket.run())?;
             }
 
@@ -155,7 +155,7 @@ impl<V: View> Batch<'_, V> {
 
     /// Marks a run as in doubt, because its worker reports that it cannot tell whether the work was done.
     fn mark_run_in_doubt(&mut self, report: &RuledReport) -> Result<(), V::Error> {
-        if self.follows(ApplyRule::FindFailures)? {
+        if self.follows(ApplyRule::FiveRules)? {
             self.cancel_retry_of_doubtful_run(report.ticket.key, report.ticket.run(), report.at_ms)?;
         }
         let (loaded, metrics) = self.load_task(report.ticket.key)?;
@@ -173,7 +173,7 @@ impl<V: View> Batch<'_, V> {
         report: &RuledReport,
         update: fn(&mut FailureStore, RunRef),
     ) -> Result<(), V::Error> {
-        if !self.follows(ApplyRule::FindFailures)? {
+        if !self.follows(ApplyRule::FiveRules)? {
             return Ok(());
         }
 

@@ -8,7 +8,7 @@ use crate::features::calendars::waits_for_calendar;
 use crate::features::overdue::item::{Cause, Resumption, UnfinishedWork};
 use crate::features::periods::owed::unfinished_periods;
 use crate::retry::RetryPlan;
-use crate::task::{FireKey, Life, LiveFire, Outcome, Phase, Task, TaskState, TaskView, Trigger};
+use crate::task::{FireKey, Life, LiveFire, Outcome, Phase, Task, TaskState, TaskView, Trigger, Verdict};
 use xcron_schedule::steps;
 use xcron_types::id::TaskId;
 
@@ -205,6 +205,8 @@ struct Deadlines<'a> {
     created_ms: u64,
     /// Until when the task's running job may take by default, or 0 if it gets no extra time.
     job_allowed_until_ms: u64,
+    /// See [`replaced_since_ms`].
+    replaced_since_ms: Option<u64>,
     /// The pauses with an end of the task's flows, sorted by their start.
     flow_pauses: Vec<Range<u64>>,
 }
@@ -217,13 +219,21 @@ impl<'a> Deadlines<'a> {
             flow_pauses: task.map_or_default(|task| directory.timed_pauses_of(task)),
             overdue_after_ms: task.and_then(|task| task.definition.overdue_after_ms),
             created_ms: task.map_or(0, |task| task.created_ms),
-            job_allowed_until_ms: task.map_or(0, |task| first_due_after_job_start_ms(task, state)),
+            job_allowed_until_ms: task.map_or(0, |task| job_allowed_until_ms(task, state)),
+            replaced_since_ms: task.and_then(|task| replaced_since_ms(task, state)),
         }
     }
 
     /// When `item` becomes overdue.
     fn deadline_ms(&self, item: &UnfinishedWork) -> u64 {
-        let due_ms = item.due_ms.max(self.created_ms);
+        let has_failed =
+            item.fire.trigger == Trigger::Schedule && matches!(item.cause, Cause::Retrying(_) | Cause::Recovering(..));
+        let due_ms = match self.replaced_since_ms {
+            Some(replaced_ms) if has_failed => replaced_ms.min(item.due_ms),
+            _ => item.due_ms,
+        };
+
+        let due_ms = due_ms.max(self.created_ms);
         let mut deadline_ms = match self.overdue_after_ms {
             Some(overdue_after_ms) => due_ms.saturating_add(overdue_after_ms),
             None => self.default_deadline_ms(item, due_ms),
@@ -283,16 +293,53 @@ fn end_of_expected_wait_ms(item: &UnfinishedWork, state: &TaskState) -> u64 {
         .max(item.excused_until_ms)
 }
 
-/// The time before which neither the task's running jobs nor the runs behind them are overdue by default: the first due
-/// time after the oldest job began. 0 if there is no such job, or no such due time is found.
-fn first_due_after_job_start_ms(task: &Task, state: &TaskState) -> u64 {
+/// The start of the oldest run that the task's newer runs have replaced since its last success. If the newest run fails
+/// too, it is overdue when that one would have been.
+fn replaced_since_ms(task: &Task, state: &TaskState) -> Option<u64> {
+    if task.definition.counts_every_run() {
+        return None;
+    }
+
+    let failures = state
+        .open_failures()
+        .condensed_without_periods()
+        .map(|failure| failure.outcome);
+    let mut scheduled: Vec<Outcome> = failures
+        .filter(|failed| failed.fire.trigger == Trigger::Schedule)
+        .collect();
+    scheduled.sort_by_key(|failed| failed.fire.due_ms);
+
+    let since_success = scheduled.iter().rev().take(state.consecutive_failures() as usize);
+    since_success.map(|failed| state.start_ms(failed.fire)).min()
+}
+
+/// The time before which neither the task's running jobs nor the runs behind them are overdue by default, or 0 if no job
+/// is running. The oldest job may take twice as long as the longest recent success, or else until the next due time.
+fn job_allowed_until_ms(task: &Task, state: &TaskState) -> u64 {
     let jobs = state.jobs.running().iter();
     let Some(began_ms) = jobs.map(|job| job.accepted_ms.max(job.fire.due_ms)).min() else {
         return 0;
     };
+    if let Some(longest_ms) = longest_recent_success_ms(state) {
+        return began_ms.saturating_add(2 * longest_ms);
+    }
 
     let next_due_ms = steps::quickly(|| task.timetable().ok()??.next_after(began_ms));
     next_due_ms.flatten().unwrap_or(0)
+}
+
+/// The longest time from the start of a last attempt to its success, among the outcomes in the task's state.
+fn longest_recent_success_ms(state: &TaskState) -> Option<u64> {
+    let duration_ms = |success: &Outcome| {
+        let attempt = state.attempts.iter().rfind(|attempt| attempt.fire == success.fire)?;
+        Some(success.at_ms.saturating_sub(attempt.at_ms) + attempt.took_ms)
+    };
+    let runs = state
+        .outcomes
+        .iter()
+        .filter(|outcome| outcome.fire.trigger != Trigger::Result);
+    let successes = runs.filter(|outcome| outcome.verdict == Verdict::Delivered);
+    successes.filter_map(duration_ms).max()
 }
 
 /// When the task last finished a run or started a period.

@@ -1,4 +1,5 @@
-//! Work that finished after its deadline without having been reported as overdue, for example because xcron was down.
+//! Work that finished after its deadline without having been reported as overdue, for example because xcron was down,
+//! and work that was lost without leaving an open failure.
 //!
 //! The node that made the attempt keeps a bounded tally in memory, and lists it in the health report for a day. Times
 //! are in milliseconds since the Unix epoch.
@@ -23,7 +24,24 @@ const EPISODE_GAP_MS: u64 = 3_600_000;
 /// Maximum number of findings for each namespace. The oldest makes room for a new one.
 const FINDINGS_MAX: usize = 20;
 
-/// A run that a receiver has just confirmed, or accepted as a job.
+/// Work that is lost without an open failure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Loss {
+    SkippedRun,
+    Notification,
+}
+
+impl Loss {
+    fn cause(self) -> &'static str {
+        match self {
+            Self::SkippedRun => "skipped",
+            Self::Notification => "notification_dropped",
+        }
+    }
+}
+
+/// A run that has just ended, or that a receiver has just accepted as a job.
 #[derive(Clone, Copy)]
 #[non_exhaustive]
 pub struct FinishedRun<'a> {
@@ -135,10 +153,34 @@ impl LateWork {
         labels: &[(String, String)],
         directory: &Directory,
     ) {
-        let Some(finding) = late_finding(run, url, labels, directory) else {
+        if let Some(mut finding) = finding_about(FindingKind::FinishedLate, run, url, labels, directory) {
+            finding.has_deadline = run.overdue_after_ms.is_some();
+            finding.cause = Some("finished_late".to_owned());
+            self.count(finding, run, delay_ms);
+        }
+    }
+
+    /// Counts the `loss` of a run or of its notification, like [`Self::add`].
+    pub fn add_loss(
+        &mut self,
+        run: &FinishedRun<'_>,
+        loss: Loss,
+        url: &str,
+        labels: &[(String, String)],
+        directory: &Directory,
+    ) {
+        let Some(mut finding) = finding_about(FindingKind::LostWork, run, url, labels, directory) else {
             return;
         };
 
+        // A rule that matches the task gets an event for a skipped run.
+        if loss == Loss::Notification || finding.alert_rules.is_empty() {
+            finding.cause = Some(loss.cause().to_owned());
+            self.count(finding, run, 0);
+        }
+    }
+
+    fn count(&mut self, finding: HealthFinding, run: &FinishedRun<'_>, delay_ms: u64) {
         let Self(episodes_by_namespace) = self;
         let episodes = episodes_by_namespace
             .entry(run.task_id.namespace().to_owned())
@@ -177,15 +219,16 @@ impl LateWork {
     }
 }
 
-/// Builds the health finding for a late run, still without a message or a count. `None` if no alert rule covers the
+/// Builds the health finding of this `kind` for a run, still without a message or a count. `None` if no alert rule covers the
 /// run's task.
-fn late_finding(
+fn finding_about(
+    kind: FindingKind,
     run: &FinishedRun<'_>,
     url: &str,
     labels: &[(String, String)],
     directory: &Directory,
 ) -> Option<HealthFinding> {
-    let mut finding = HealthFinding::new(FindingKind::FinishedLate, Some(run.task_id.namespace()), "");
+    let mut finding = HealthFinding::new(kind, Some(run.task_id.namespace()), "");
     finding.alert_rules = matching_rules(directory, run.task_id, labels);
     if finding.alert_rules.is_empty() && !has_fallback_rule(directory, finding.kind) {
         return None;
@@ -200,8 +243,6 @@ fn late_finding(
     }
 
     finding.target = Some(event::target(url));
-    finding.has_deadline = run.overdue_after_ms.is_some();
-    finding.cause = Some("finished_late".to_owned());
     Some(finding)
 }
 
@@ -210,6 +251,7 @@ impl Episode {
         let own = &self.finding;
         own.task == finding.task
             && own.target == finding.target
+            && own.cause == finding.cause
             && own.has_deadline == finding.has_deadline
             && own.alert_rules == finding.alert_rules
     }
@@ -220,10 +262,19 @@ impl Episode {
 
         let mut finding = self.finding.clone();
         finding.since = Some(Timestamp::from_millis(self.last_ms));
+        let is_notification = finding.cause.as_deref() == Some(Loss::Notification.cause());
+        let what_happened = match (finding.kind, finding.count) {
+            (FindingKind::LostWork, _) if is_notification => "lost the notification to on_result".to_owned(),
+            (FindingKind::LostWork, 1) => "was skipped".to_owned(),
+            (FindingKind::LostWork, _) => "were skipped".to_owned(),
+            (_, 1) => format!("finished {delay} late"),
+            _ => format!("finished up to {delay} late"),
+        };
+
         finding.message = match finding.count {
-            1 => format!("{task} finished {delay} late"),
-            count if finding.recurring => format!("{count} runs of {task} finished up to {delay} late"),
-            count => format!("{task} and {} more finished up to {delay} late", count - 1),
+            1 => format!("{task} {what_happened}"),
+            count if finding.recurring => format!("{count} runs of {task} {what_happened}"),
+            count => format!("{task} and {} more {what_happened}", count - 1),
         };
         finding
     }

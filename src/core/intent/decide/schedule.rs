@@ -6,16 +6,20 @@ use std::iter::successors;
 use crate::apply::View;
 use crate::features::calendars::waits_for_calendar;
 use crate::features::lost;
+use crate::intent::decide::schedule::position::{SchedulePosition, state_after_passing_next_run};
 use crate::intent::decide::{Decided, Decider, Decision, Undecided, success_response, update_then_decide_again};
 use crate::intent::{Intent, Rejection};
 use crate::op::tracking::{NextDue, ScheduleChange, TrackingOp};
 use crate::op::{ExpectedState, Op};
+use crate::reason::Reason;
 use crate::spent::{SameDays, skip_spent_due_times};
 use crate::task::{Bounds, Definition, FireKey, LiveFire, Phase, Task, TaskState, Trigger};
 use xcron_schedule::Timetable;
 use xcron_types::failures::OpenRuns;
+use xcron_types::json::malformed;
 
 mod daily;
+mod position;
 mod warnings;
 
 /// Two schedules with `max_runs` are treated as equal if this many of their next due times match.
@@ -117,11 +121,13 @@ impl<V: View> Decider<'_, V> {
             };
             return Ok(update_then_decide_again(Op::Tracking(Box::new(mark)), state));
         }
-        if let NextDue::QueueRun { missed, .. } = plan.old_due_treatment
-            && state.next_due_ms == old_position.next_due_ms
-            && let Some(update) = lost::before_write(&old, state, missed, self.at.now_ms)
-        {
-            return Ok(update_then_decide_again(update, state));
+        if let NextDue::QueueRun { missed, .. } = plan.old_due_treatment {
+            self.refuse_to_drop_owed_runs(&old.definition, missed)?;
+            if state.next_due_ms == old_position.next_due_ms
+                && let Some(update) = lost::before_write(&old, state, missed, self.at.now_ms)
+            {
+                return Ok(update_then_decide_again(update, state));
+            }
         }
 
         let cancelled = edit.cancelled_runs(plan);
@@ -141,6 +147,20 @@ impl<V: View> Decider<'_, V> {
         let response = success_response(replace.revision);
         let op = Op::ChangeSchedule(replace, Box::new(effect_on_runs));
         Ok(Decision::Propose(op, response))
+    }
+
+    /// An edit continues the next due time, and the last of the `missed` ones that have passed since. The others would end.
+    fn refuse_to_drop_owed_runs(&self, old: &Definition, missed: u64) -> Result<(), Rejection> {
+        let are_owed = old.keeps_skipped_run(Trigger::Schedule, Reason::Misfire);
+        if missed < 2 || !are_owed || self.requested_keep_or_cancel().is_some() {
+            return Ok(());
+        }
+
+        Err(Rejection::Invalid(malformed(format!(
+            "{} owed runs have not started, and a new schedule cannot continue them all: repeat the edit once they have been sent, \
+             or set `open_runs` to keep (--open-runs keep), which makes all but the first and the last open failures",
+            missed + 1
+        ))))
     }
 
     /// Whether the runs so far still count towards `max_runs` under a new schedule. Otherwise moving three instalments
@@ -164,7 +184,9 @@ impl<V: View> Decider<'_, V> {
     ) -> Result<ScheduleEdit<'e>, Undecided<V::Error>> {
         // A client can choose to keep or cancel the unfinished runs only for a recurring task.
         let keep_or_cancel = if old.definition.schedule.is_periodic() {
-            self.requested_keep_or_cancel()
+            // An owed run ends early only if the write asks for that.
+            let default = old.definition.counts_every_run().then_some(OpenRuns::Keep);
+            self.requested_keep_or_cancel().or(default)
         } else {
             None
         };
@@ -229,50 +251,6 @@ impl<V: View> Decider<'_, V> {
     pub(super) fn intent_without_options(&self) -> &Intent {
         self.request.intent.bare()
     }
-}
-
-/// How far a task has got in its schedule, after skipping any due times that have passed during a pause.
-struct SchedulePosition {
-    next_due_ms: Option<u64>,
-    /// The next run's original due time, if a client has moved it.
-    moved_from_ms: Option<u64>,
-    /// A due time that came before the pause began, and so still gets its run.
-    due_before_pause_ms: Option<u64>,
-    /// A copy of the task's state, in which only the spent due times are updated.
-    state: TaskState,
-}
-
-impl SchedulePosition {
-    /// The position of a task that has no due times to skip.
-    fn without_skipping(state: &TaskState) -> Self {
-        // The state stores 0 for a run that was not moved.
-        let is_moved = state.moved_from_ms != 0;
-        Self {
-            next_due_ms: state.next_due_ms,
-            moved_from_ms: is_moved.then_some(state.moved_from_ms),
-            due_before_pause_ms: None,
-            state: state.clone(),
-        }
-    }
-
-    /// Whether a client has moved the next run away from its time on the schedule.
-    fn is_next_run_moved(&self) -> bool {
-        self.moved_from_ms.is_some()
-    }
-}
-
-/// Copies the state of a task whose next run has passed. If a client had moved that run from a time that is still to
-/// come, the copy marks that time as used (spent).
-///
-/// For example, if Friday's run was moved to Monday and skipped there, Friday must not get the run back.
-fn state_after_passing_next_run(state: &TaskState, now_ms: u64) -> TaskState {
-    let mut copy = state.clone();
-    let original_due_ms = state.moved_from_ms;
-    if original_due_ms > now_ms {
-        copy.tracking
-            .edit(|tracked| tracked.spent_due_times.push(original_due_ms));
-    }
-    copy
 }
 
 /// The inputs for deciding how a schedule change affects a task's runs. Times are in milliseconds since the Unix epoch.

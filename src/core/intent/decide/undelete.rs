@@ -227,10 +227,10 @@ fn exported_progress(definition: &Definition) -> InitialState {
     definition.outset.as_deref().cloned().unwrap_or_default()
 }
 
-/// Whether the due times that passed during the delete stay due. The dispatcher then runs the latest, and keeps each of
-/// the others as a lost run that can be retried.
+/// Whether the due times that passed during the delete stay due, so that the dispatcher treats them by the task's
+/// `misfire.policy`.
 fn is_left_to_dispatcher(definition: &Definition) -> bool {
-    definition.misfire.policy == MisfirePolicy::Latest
+    definition.misfire.policy != MisfirePolicy::Skip
         && definition.overlap == Overlap::QueueOne
         && definition.names_its_date()
 }

@@ -383,7 +383,7 @@ impl<V: View> Decider<'_, V> {
         }
         // A task that keeps every failure also remembers the retries that have no room yet.
         if let Err(busy) = room_for(1, state)
-            && (failed.fire.has_own_body() || !self.read_task(state)?.definition.keeps_every_failure())
+            && (failed.fire.has_own_body() || !self.read_task(state)?.definition.counts_every_run())
         {
             return Err(busy.into());
         }

@@ -363,7 +363,7 @@ fn the_bytes_of_lost_and_concurrent_runs_are_frozen() {
         (TrackingOp::Lose(Box::new(lost)), "0f K 01 02 01 020304 03 0105 06"),
         (TrackingOp::ExpireWithFailures { key: KEY, at_ms: 1 }, "10 K 01"),
         (TrackingOp::Begin(begun), "11 K 01 02 030000 04 000000 0105"),
-        (TrackingOp::FindFailures, "13"),
+        (TrackingOp::FiveRules, "13"),
     ] {
         let bytes = postcard::to_vec(&op).expect("it encodes");
         assert_eq!(hex(&bytes), frozen.replace('K', &"ab".repeat(16)).replace(' ', ""));

@@ -1,5 +1,7 @@
 //! Plays a run against a receiver, through the leader's decision and the replicas' record of its failures.
 
+use std::collections::BTreeSet;
+
 use proptest::prelude::*;
 
 use super::*;
@@ -7,11 +9,11 @@ use crate::apply::testing::MemoryGroup;
 use crate::features::runs::testing::{FIRST_DUE_MS, create, one_shot, settle};
 use crate::history::begin_current_rules;
 use crate::op::{Op, RecordAttempt};
-use crate::reason::NoAnswer;
 use crate::retry::Wish;
 use crate::task::Task;
 use crate::task::testing::cron;
 
+const HOUR_MS: u64 = 60 * MINUTE_MS;
 const THREE_DAYS_MS: u64 = 72 * HOUR_MS;
 const REFUSED: TargetAnswer = TargetAnswer::None {
     kind: NoAnswer::Refused,
@@ -47,7 +49,11 @@ struct Planned {
 
 impl Run {
     fn new(edit: impl FnOnce(&mut Definition)) -> Self {
-        let mut task = one_shot("a");
+        Self::named("a", edit)
+    }
+
+    fn named(id: &str, edit: impl FnOnce(&mut Definition)) -> Self {
+        let mut task = one_shot(id);
         edit(&mut task.definition);
         let mut group = MemoryGroup::default();
         group.apply_all(&[begin_current_rules(), create(&task)]);
@@ -80,6 +86,7 @@ impl Run {
     fn fail(&mut self, after_ms: u64, answer: TargetAnswer) -> Option<Planned> {
         self.attempts += 1;
         let ended = Attempted {
+            key: self.task.id.key(),
             fire: FireKey::scheduled(FIRST_DUE_MS),
             attempt: self.attempts,
             answer,
@@ -114,9 +121,30 @@ impl Run {
         })
     }
 
+    /// Lets each planned attempt up to `end_ms` fail, and returns the retry that follows.
+    fn fail_until(&mut self, end_ms: u64, answer: TargetAnswer) -> Planned {
+        let mut planned = self.fail(0, answer).expect("a retry");
+        while planned.retry <= end_ms {
+            planned = self.fail(planned.retry, answer).expect("a retry");
+        }
+        planned
+    }
+
+    /// What keeps the run from an attempt at `after_ms`.
+    fn obstacle(&self, after_ms: u64) -> Option<Obstacle> {
+        let mut state = self.group.state_of(self.task.id.key());
+        state.next_due_ms = self.next_due_ms;
+        let plan = RetryPlan::of(&self.task.definition, None);
+        plan.obstacle(&state, FireKey::scheduled(FIRST_DUE_MS), FIRST_DUE_MS + after_ms)
+    }
+
     /// The times of all attempts, if each fails with `answer` and is followed by the one that `next` chooses.
-    fn times(mut self, answer: TargetAnswer, next: impl Fn(Planned, u64) -> u64) -> Vec<u64> {
-        let mut times = vec![0];
+    fn times(self, answer: TargetAnswer, next: impl Fn(Planned, u64) -> u64) -> Vec<u64> {
+        self.times_from(0, answer, next)
+    }
+
+    fn times_from(mut self, first_ms: u64, answer: TargetAnswer, next: impl Fn(Planned, u64) -> u64) -> Vec<u64> {
+        let mut times = vec![first_ms];
         while let Some(&last_ms) = times.last()
             && let Some(planned) = self.fail(last_ms, answer)
         {
@@ -135,10 +163,61 @@ fn lone(planned: Planned, last_ms: u64) -> u64 {
     planned.probe.max(last_ms + 30_000).min(planned.retry)
 }
 
+/// The leader wakes the run as early as it may.
+fn woken(planned: Planned, last_ms: u64) -> u64 {
+    planned.wake.max(last_ms)
+}
+
+fn count_until(times: &[u64], end_ms: u64) -> usize {
+    times.partition_point(|at_ms| *at_ms <= end_ms)
+}
+
 #[test]
-fn five_hours_of_an_outage_take_fifteen_attempts() {
-    let times = Run::new(|_| {}).times(REFUSED, backoff);
-    assert_eq!(times.partition_point(|at_ms| *at_ms <= 5 * HOUR_MS), 15);
+fn every_request_that_was_sent_uses_one_of_84_attempts() {
+    for answer in [status(404), status(500), status(502), status(503), status(521), TIMEOUT] {
+        let times = Run::new(|_| {}).times(answer, lone);
+        assert_eq!((count_until(&times, HOUR_MS), times.len()), (12, 84), "{answer:?}");
+    }
+}
+
+#[test]
+fn the_first_retries_come_within_half_a_minute() {
+    let times = Run::new(|_| {}).times(status(500), backoff);
+    assert_eq!(times[..6], [0, 1, 3, 7, 15, 30].map(|secs| secs * SECOND_MS));
+}
+
+#[test]
+fn a_run_that_sent_nothing_or_got_a_429_may_test_its_receiver_at_once() {
+    for answer in [REFUSED, status(429)] {
+        let planned = Run::new(|_| {}).fail_until(10 * HOUR_MS, answer);
+        assert!(planned.probe <= 10 * HOUR_MS, "{answer:?}: {planned:?}");
+    }
+}
+
+#[test]
+fn a_run_that_is_woken_again_and_again_stays_one_attempt_ahead() {
+    let planned = Run::new(|_| {}).times(status(502), backoff);
+    let woken = Run::new(|_| {}).times(status(502), woken);
+    assert_eq!(woken[1..84], planned[..83]);
+}
+
+#[test]
+fn the_runs_that_failed_together_spread_their_attempts_over_the_hour() {
+    let minutes = (0..1_000).map(|number| {
+        let planned = Run::named(&format!("order-{number}"), |_| {}).fail_until(5 * HOUR_MS, status(502));
+        (planned.retry - 5 * HOUR_MS - 1) / MINUTE_MS
+    });
+    assert_eq!(minutes.collect::<BTreeSet<_>>(), (0..60).collect());
+}
+
+#[test]
+fn time_under_a_pause_uses_up_none_of_the_three_days() {
+    let mut run = Run::new(|_| {});
+    let planned = run.fail(0, status(502)).expect("a retry");
+    let pause_ms = 5 * 24 * HOUR_MS;
+
+    let times = run.times_from(planned.retry + pause_ms, status(502), backoff);
+    assert_eq!((times.len(), times.last()), (83, Some(&(THREE_DAYS_MS + pause_ms))));
 }
 
 #[test]
@@ -166,36 +245,27 @@ fn a_lone_rejected_run_keeps_an_attempt_for_the_recovery_of_its_path() {
 }
 
 #[test]
-fn only_a_prompt_503_shows_that_the_handler_did_not_run() {
-    let attempts = |took_ms| {
-        let run = Run {
-            took_ms,
-            ..Run::new(|_| {})
-        };
-        run.times(status(503), |planned, last_ms| planned.probe.max(last_ms + HOUR_MS))
-            .len()
-    };
-    assert_eq!(attempts(100), 73);
-    assert!(attempts(30_000) <= 25);
+fn the_original_api_spreads_six_attempts_over_three_days() {
+    let times = Run::new(|task| task.set_api(Api::Original)).times(status(502), lone);
+    assert_eq!((times.len(), count_until(&times, HOUR_MS)), (6, 3));
+    assert_eq!(times[5], THREE_DAYS_MS);
 }
 
 #[test]
-fn the_original_api_reaches_its_handler_six_times_however_long_the_outage_was() {
+fn an_outage_without_a_connection_uses_none_of_the_original_apis_attempts() {
     let mut run = Run::new(|task| task.set_api(Api::Original));
-    for hour in 0..10 {
-        run.fail(hour * HOUR_MS, status(502)).expect("a retry");
-    }
-
-    let handled = (10..).take_while(|hour| run.fail(hour * HOUR_MS, status(500)).is_some());
-    assert_eq!(handled.count() + 1, 6);
+    let planned = run.fail_until(10 * HOUR_MS, REFUSED);
+    assert_eq!(run.times_from(planned.retry, status(500), backoff).len(), 6);
 }
 
 #[test]
 fn an_unlimited_run_may_test_its_receiver_at_once_after_a_500() {
     let mut run = Run::persistent();
-    for hour in 0..40 {
-        let planned = run.fail(hour * HOUR_MS, status(500)).expect("a retry");
-        assert_eq!(planned.probe, hour * HOUR_MS);
+    let mut now_ms = 0;
+    while now_ms < 2 * HOUR_MS {
+        let planned = run.fail(now_ms, status(500)).expect("a retry");
+        assert_eq!(planned.probe, now_ms);
+        now_ms = lone(planned, now_ms);
     }
 }
 
@@ -208,15 +278,15 @@ fn an_unlimited_run_slows_down_after_rejections_and_timeouts() {
 }
 
 #[test]
-fn a_run_rests_for_three_timeouts_but_at_most_a_minute() {
+fn a_run_waits_at_least_as_long_as_its_request_took() {
     let rest_ms = |took_ms| {
         let mut run = Run {
             took_ms,
             ..Run::new(|_| {})
         };
-        run.fail(took_ms, TIMEOUT).map(|planned| planned.retry - took_ms)
+        run.fail(took_ms, status(502)).map(|planned| planned.wake - took_ms)
     };
-    assert_eq!([10_000, 300_000].map(rest_ms), [Some(30_000), Some(60_000)]);
+    assert_eq!([10_000, 300_000].map(rest_ms), [Some(10_000), Some(300_000)]);
 }
 
 #[test]
@@ -227,35 +297,53 @@ fn trial_runs_do_not_lengthen_the_backoff() {
 }
 
 #[test]
-fn a_rejected_run_ends_before_the_next_is_due() {
-    for overlap in [Overlap::QueueOne, Overlap::Skip] {
-        let times = Run::hourly(|task| task.overlap = overlap).times(status(422), backoff);
-        assert_eq!(times.last(), Some(&(HOUR_MS - SECOND_MS)));
+fn a_newer_run_replaces_one_that_waits() {
+    for overlap in [Overlap::QueueOne, Overlap::Skip, Overlap::Allow] {
+        for answer in [REFUSED, status(502), status(422)] {
+            let mut run = Run::hourly(|task| task.overlap = overlap);
+            let end_ms = HOUR_MS - SECOND_MS;
+
+            assert_eq!(run.fail_until(end_ms - 1, answer).retry, end_ms);
+            assert_eq!(
+                [end_ms - 1, end_ms].map(|at_ms| run.obstacle(at_ms)),
+                [None, Some(Obstacle::TooOld)]
+            );
+        }
     }
 }
 
 #[test]
-fn a_run_outlasts_an_outage_if_the_next_would_send_the_same() {
-    let times = Run::hourly(|_| {}).times(status(502), backoff);
+fn an_owed_run_outlasts_the_next_due_time() {
+    let times = Run::hourly(|task| task.misfire.policy = MisfirePolicy::All).times(status(422), backoff);
     assert_eq!(times.last(), Some(&THREE_DAYS_MS));
 }
 
 #[test]
-fn a_run_of_the_original_api_never_outlasts_the_next_due_time() {
-    let times = Run::hourly(|task| task.overlap = Overlap::Allow).times(REFUSED, backoff);
-    assert_eq!(times.last(), Some(&(HOUR_MS - SECOND_MS)));
+fn the_policy_skip_gets_six_attempts_and_none_after_its_ten_minutes() {
+    let run = Run::hourly(|task| task.misfire.policy = MisfirePolicy::Skip);
+    assert_eq!(run.obstacle(12 * MINUTE_MS), Some(Obstacle::TooOld));
+    assert_eq!(run.times(REFUSED, backoff).len(), 6);
 }
 
 #[test]
-fn work_that_is_tied_to_its_time_gets_six_attempts() {
-    let edits: [fn(&mut Definition); 3] = [
-        |task| task.misfire.policy = MisfirePolicy::Skip,
-        |task| task.misfire.grace_ms = Some(MINUTE_MS),
-        |task| task.labels = vec![("crontab".to_owned(), "root".to_owned())],
-    ];
-    for edit in edits {
-        assert_eq!(Run::hourly(edit).times(REFUSED, backoff).len(), 6);
+fn the_last_attempt_comes_just_before_the_end_of_grace() {
+    for grace_ms in [20 * SECOND_MS, 6 * HOUR_MS] {
+        let mut run = Run::new(|task| task.misfire.grace_ms = Some(grace_ms));
+        let last_ms = run.fail_until(grace_ms - 2 * SECOND_MS, status(503)).retry;
+        assert_eq!((last_ms, run.obstacle(last_ms)), (grace_ms - 999, None));
+
+        let end_ms = run
+            .fail(last_ms, status(503))
+            .expect("a time at which the run ends")
+            .retry;
+        assert_eq!((end_ms, run.obstacle(end_ms)), (grace_ms + 1, Some(Obstacle::Grace)));
     }
+}
+
+#[test]
+fn a_label_selects_no_policy() {
+    let run = Run::new(|task| task.labels = vec![("crontab".to_owned(), "root".to_owned())]);
+    assert_eq!(run.times(status(500), backoff).len(), 84);
 }
 
 #[test]
@@ -278,9 +366,9 @@ fn a_finished_run_leaves_no_record() {
 fn the_record_is_frozen() {
     let mut run = Run::new(|_| {});
     run.fail(0, REFUSED);
-    run.fail(1, status(422));
 
     let mut failures = run.group.state_of(run.task.id.key()).run_failures[0];
+    failures.add(FailureClass::Futile, FIRST_DUE_MS + 1);
     failures.fire.due_ms = 7;
     failures.first_ms -= FIRST_DUE_MS;
     for time in [&mut failures.first_handled_ms, &mut failures.futile_since_ms] {
@@ -295,27 +383,28 @@ mod long {
     proptest! {
         /// Whatever the receiver says, and whenever the leader wakes the run.
         #[test]
-        fn at_most_25_attempts_reach_the_handler_and_12_in_the_first_hour(
+        fn a_run_is_at_most_one_attempt_ahead_of_its_plan_and_never_waits_over_an_hour(
+            id in "[a-z]{4}",
             steps in prop::collection::vec((0..6_usize, 0..3_usize), 1..200),
         ) {
-            let answers = [REFUSED, status(502), status(500), status(500), status(422), TIMEOUT];
-            let mut run = Run::new(|_| {});
-            let mut handled_ms = Vec::new();
-            let mut now_ms = 0;
+            let answers = [REFUSED, status(429), status(502), status(500), status(422), TIMEOUT];
+            let mut run = Run::named(&id, |_| {});
+            let mut handled_ms = Vec::<u64>::new();
+            let mut now_ms = 0_u64;
 
             for (answer, timing) in steps {
                 if answer >= 2 {
                     handled_ms.push(now_ms);
+                    let hours = (now_ms - handled_ms[0]).div_ceil(HOUR_MS).max(1);
+                    prop_assert!(handled_ms.len() as u64 <= 12 + hours || now_ms == THREE_DAYS_MS);
                 }
                 let Some(planned) = run.fail(now_ms, answers[answer]) else {
                     prop_assert_eq!(now_ms, THREE_DAYS_MS);
                     break;
                 };
+                prop_assert!(planned.retry <= now_ms + HOUR_MS);
                 now_ms = [planned.wake, planned.probe, planned.retry][timing].max(now_ms);
             }
-
-            prop_assert!(handled_ms.len() <= 25);
-            prop_assert!(handled_ms.get(12).is_none_or(|at_ms| *at_ms > handled_ms[0] + HOUR_MS || *at_ms == THREE_DAYS_MS));
         }
     }
 }

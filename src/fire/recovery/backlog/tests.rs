@@ -137,6 +137,21 @@ fn an_error_after_unavailability_shows_that_the_receiver_is_back() {
 }
 
 #[test]
+fn a_wake_by_another_path_does_not_use_up_that_by_the_routes_own_recovery() {
+    let mut model = Model::with(0..20);
+    let fail = |_| ResponseKind::ErrorResponse;
+    model.parked.values_mut().for_each(|run| run.probe_from_ms = u64::MAX);
+    model.play(2, fail);
+    model.backlog.note_success_at_target(u128::MAX - 1);
+    model.play(2, fail);
+    assert!(model.requests.len() >= 20);
+
+    model.deliver_a_new_run();
+    model.play(2, |_| ResponseKind::Success);
+    assert_eq!(model.parked.len(), 0);
+}
+
+#[test]
 fn successes_of_new_runs_do_not_wake_the_runs_that_always_fail() {
     let mut model = Model::with(0..2_000);
     model.play(1, failing_if(|number| number % 20 == 0));

@@ -209,7 +209,16 @@ impl Law<'_> {
             let is_settled = outcome.id.is_some() && (is_resolved || self.is_known_as_done(outcome));
             return is_settled.then_some(Fault::StillOpen);
         }
-        (!is_resolved && !self.is_covered(outcome)).then_some(Fault::NotOpen)
+        (!is_resolved && !self.is_covered(outcome) && !self.is_made_up_for(outcome)).then_some(Fault::NotOpen)
+    }
+
+    /// Whether a success has closed the failure. No script's callback names its date, so only the newest due time counts.
+    fn is_made_up_for(&self, failure: &Outcome) -> bool {
+        let is_later_success =
+            |other: &Outcome| other.verdict == "delivered" && other.due > failure.due && other.at >= failure.at;
+        let is_closable =
+            matches!(failure.trigger.as_str(), "schedule" | "redrive") && failure.reason != "heartbeat_lost";
+        is_closable && self.listing.outcomes.iter().any(is_later_success)
     }
 
     fn is_covered(&self, outcome: &Outcome) -> bool {

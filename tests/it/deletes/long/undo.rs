@@ -218,12 +218,9 @@ async fn a_cron_task_continues_from_the_delete_by_its_misfire_policy() {
     };
     assert_eq!(
         ["t", "t-skip", "t-all"].map(hours),
-        [vec![2, 8, 10], vec![2, 10, 12], vec![2, 8, 10, 12]]
+        [vec![2, 4, 6], vec![2, 10, 12], vec![2, 4, 6, 8, 10, 12]]
     );
-    setup.types("check", 1, "open failures: t, t-all");
-    setup.types("task retry --all", 4, "1 run of t-all: older failures");
-    setup.advance("1s");
-    assert_eq!(hours("t"), [2, 8, 10, 4, 6]);
+    setup.types("check", 0, "");
 }
 
 #[tokio::test(flavor = "multi_thread")]

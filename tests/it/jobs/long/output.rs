@@ -117,6 +117,7 @@ async fn an_open_failure_outlives_the_history_with_its_output() {
     let node = Setup::new().await;
     let mut task = job(&node.sink.url("/accept/"));
     task["schedule"] = json!({"every": "1m"});
+    task["misfire"] = json!({"policy": "all"});
     task["history"] = json!({"max_fires": 4});
     task["callback"]["capture"] = json!("always");
     node.put("tasks/t", task.clone()).await;

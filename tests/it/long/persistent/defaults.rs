@@ -41,7 +41,20 @@ async fn a_notification_outlasts_an_outage() {
         .create("t", "", json!({"callback": callback, "retry": null}))
         .await;
     outage.node.advance("1h");
-    assert_eq!(outage.repair(), 1);
+
+    outage.repair();
+    outage.node.advance("1h");
+    assert_eq!(outage.shop.succeeded().len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_run_resumes_when_another_path_of_its_failing_target_works() {
+    let outage = Outage::begin().await;
+    outage.type_task("--after 1s");
+    outage.node.advance("10h");
+
+    outage.create("next", "/other", json!({"retry": null})).await;
+    assert_eq!(outage.repair(), 2);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -56,11 +69,12 @@ async fn a_run_that_got_500s_resumes_when_another_succeeds_on_its_path() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_timer_with_a_grace_is_retried_only_for_minutes() {
+async fn a_timer_is_retried_only_within_its_grace() {
     let outage = Outage::begin().await;
     outage.type_task("--after 1s --grace 1m");
     outage.node.advance("1h");
-    assert_eq!((outage.repair(), outage.shop.received().len()), (0, 6));
+    assert_eq!((outage.repair(), outage.shop.received().len()), (0, 7));
+    assert!(outage.node.get("/v1/tasks/t").await.contains(r#""reason":"grace""#));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -68,7 +82,10 @@ async fn a_recurring_task_of_the_original_api_sends_only_its_latest_run_after_an
     let outage = Outage::begin().await;
     outage.create_original("0 * * * *").await;
     outage.node.advance("330m");
-    assert_eq!(outage.repair(), 1);
+
+    outage.repair();
+    outage.node.advance("30m");
+    assert_eq!(outage.shop.succeeded().len(), 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]

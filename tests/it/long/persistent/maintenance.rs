@@ -189,16 +189,17 @@ async fn a_pause_hides_neither_earlier_trouble_nor_other_targets() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn each_due_time_runs_unless_its_task_has_a_grace() {
+async fn the_misfire_policy_decides_which_held_due_times_run() {
     let outage = Outage::begin().await;
     outage.shop.repair();
     outage.add("a", "--every 25m");
     outage.add("b", "--every 25m --misfire skip");
     outage.add("c", "--every 25m --grace 1m");
+    outage.add("d", "--every 25m --misfire all");
     outage.pause("--until 2h");
 
     outage.node.advance("2h");
-    assert_eq!(outage.done().concat(), "aaaabbbb");
+    assert_eq!(outage.done().concat(), "adddd");
     outage.node.types("check --strict", 0, "no problems");
 }
 
@@ -206,7 +207,7 @@ async fn each_due_time_runs_unless_its_task_has_a_grace() {
 async fn a_receiver_that_returns_a_little_late_loses_no_run() {
     let outage = Outage::begin().await;
     outage.shop.respond(500, 0);
-    outage.add("a", "--every 50m");
+    outage.add("a", "--every 50m --misfire all");
     outage.create("b", "/work", json!({"retry": {"max_age": "1h"}})).await;
     outage.pause("--until 2h");
 

@@ -173,7 +173,7 @@ impl Observation {
         if finding.has_deadline {
             self.causes.insert(AFFECTS_DEADLINE.to_owned());
         }
-        if finding.kind == FindingKind::FinishedLate {
+        if finding.kind.is_past() {
             self.event_summary = Some(one_line(&finding.message, EVENT_CHARS_MAX));
             return;
         }
@@ -243,8 +243,7 @@ impl Observations {
 
         let dead_channels = dead_channels(evidence.findings, evidence.now_ms);
         for finding in evidence.findings {
-            let is_old = finding.kind == FindingKind::FinishedLate
-                && finished_ms(finding) <= late_runs_seen_until_ms.max(rule.created_ms);
+            let is_old = finding.kind.is_past() && finished_ms(finding) <= late_runs_seen_until_ms.max(rule.created_ms);
             if is_old || evidence.is_about_this_channel(finding) {
                 continue;
             }
@@ -275,10 +274,8 @@ impl Observations {
 
     /// Adds a finding if it concerns the rule. `is_fallback` means that it does because no other rule reports it.
     fn add_finding(&mut self, evidence: &Evidence<'_>, finding: &HealthFinding, is_fallback: bool) {
-        let is_about_runs = matches!(
-            finding.kind,
-            FindingKind::Overdue | FindingKind::OpenFailures | FindingKind::FinishedLate
-        );
+        let is_about_runs =
+            matches!(finding.kind, FindingKind::Overdue | FindingKind::OpenFailures) || finding.kind.is_past();
         if is_about_runs || has_ended_task(finding) {
             return self.add_runs(evidence, finding, is_fallback);
         }
@@ -467,7 +464,7 @@ impl Observations {
         if !is_failure && !evidence.rule.asks_for(finding.kind) {
             return;
         }
-        if finding.kind == FindingKind::FinishedLate {
+        if finding.kind.is_past() {
             self.late_runs_seen_until_ms = self.late_runs_seen_until_ms.max(finished_ms(finding));
         }
 

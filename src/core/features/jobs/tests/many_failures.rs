@@ -28,6 +28,7 @@ const OF_OLD_CLUSTER: ReportSender = ReportSender {
 fn dated_job(rules: Op<'_>) -> Leader {
     let mut definition = cron("*/10 * * * *", "http://x/?day={{due}}");
     definition.overlap = Overlap::Allow;
+    definition.misfire.policy = crate::task::MisfirePolicy::All;
     definition.callback.handling = RareCallbackOptions {
         is_template: true,
         ..RareCallbackOptions::default()

@@ -2987,7 +2987,7 @@ export interface components {
             };
             /** @description A display name of up to 128 characters. It need not be unique. */
             name?: string | null;
-            /** @description How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three days, with at most 25 attempts that reach the handler. */
+            /** @description How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three days, with 12 attempts in the first hour, and then one in each hour. */
             retry?: components["schemas"]["RetryPreset"] | components["schemas"]["Retry"] | null;
             /** @description Your id for the task. Default: a generated UUID. */
             task_id?: string;
@@ -3094,7 +3094,7 @@ export interface components {
              * @example 1h30m
              */
             retention?: string | null;
-            /** @description How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three days, with at most 25 attempts that reach the handler. */
+            /** @description How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three days, with 12 attempts in the first hour, and then one in each hour. */
             retry?: components["schemas"]["RetryPreset"] | components["schemas"]["Retry"] | null;
             /** @description When the task runs. */
             schedule: components["schemas"]["Schedule"];
@@ -3139,7 +3139,7 @@ export interface components {
              * @example 1h30m
              */
             retention?: string | null;
-            /** @description How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three days, with at most 25 attempts that reach the handler. */
+            /** @description How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three days, with 12 attempts in the first hour, and then one in each hour. */
             retry?: components["schemas"]["RetryPreset"] | components["schemas"]["RetryPatch"] | null;
             /** @description When the task runs. */
             schedule?: components["schemas"]["SchedulePatch"] | null;
@@ -3435,7 +3435,7 @@ export interface components {
          * @description The kind of problem that a finding reports. More kinds may be added.
          * @enum {string}
          */
-        FindingKind: "overdue" | "open_failures" | "expired_failures" | "retrying" | "cluster" | "node" | "backup" | "channel" | "calendar" | "blocked_target" | "flow" | "no_alert_rule" | "finished_late" | "task" | "refused_creates" | "token" | "unknown";
+        FindingKind: "overdue" | "open_failures" | "expired_failures" | "retrying" | "cluster" | "node" | "backup" | "channel" | "calendar" | "blocked_target" | "flow" | "no_alert_rule" | "finished_late" | "lost_work" | "task" | "refused_creates" | "token" | "unknown";
         /**
          * @description `critical` and `warning` are faults of the cluster or its settings. `unfinished` is work that is overdue, has failed, or is at risk. `unknown` is a part that could not be read. A `note` does not affect the status.
          * @enum {string}
@@ -3718,7 +3718,7 @@ export interface components {
             severity: components["schemas"]["FindingSeverity"];
             /**
              * Format: date-time
-             * @description When the oldest affected run was due. For a calendar, the last date that it covers, at midnight UTC. For runs that finished late, when the latest one finished. For a channel, when it began to fail.
+             * @description When the oldest affected run was due. For a calendar, the last date that it covers, at midnight UTC. For runs that finished late or were lost, when the latest one ended. For a channel, when it began to fail.
              */
             since?: string | null;
             /** @description The scheme, host and port of the affected runs' callback. */
@@ -3884,23 +3884,23 @@ export interface components {
         /** @description How to handle runs that could not start on time. */
         Misfire: {
             /**
-             * @description Skip a run that would start more than this after its due time, up to `365d`. Runs are then retried only for ten minutes by default. Default: no limit.
+             * @description No automatic attempt starts later than this after the due time, up to `365d`. The run is then skipped. Default: no limit.
              * @example 90s
              * @example 1h30m
              */
             grace?: string | null;
-            /** @description Which missed runs of a recurring task still start: `latest` (default), `skip` for none, or `all`. */
+            /** @description Which due times of a recurring task count: `all`, only the `latest`, or `skip` for the latest unless it is late. Default: `all` if the callback has a `due` placeholder and no `last_success`, and otherwise `latest`. */
             policy?: components["schemas"]["MisfirePolicy"] | null;
         };
         /** @description A merge patch of `misfire`. */
         MisfirePatch: {
             /**
-             * @description Skip a run that would start more than this after its due time, up to `365d`. Runs are then retried only for ten minutes by default. Default: no limit.
+             * @description No automatic attempt starts later than this after the due time, up to `365d`. The run is then skipped. Default: no limit.
              * @example 90s
              * @example 1h30m
              */
             grace?: string | null;
-            /** @description Which missed runs of a recurring task still start: `latest` (default), `skip` for none, or `all`. */
+            /** @description Which due times of a recurring task count: `all`, only the `latest`, or `skip` for the latest unless it is late. Default: `all` if the callback has a `due` placeholder and no `last_success`, and otherwise `latest`. */
             policy?: components["schemas"]["MisfirePolicy"] | null;
         };
         /**
@@ -4023,7 +4023,7 @@ export interface components {
              * @example 1h30m
              */
             retention?: string | null;
-            /** @description How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three days, with at most 25 attempts that reach the handler. */
+            /** @description How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three days, with 12 attempts in the first hour, and then one in each hour. */
             retry?: components["schemas"]["RetryPreset"] | components["schemas"]["Retry"] | null;
             /** @description When the task runs. */
             schedule: components["schemas"]["Schedule"];
@@ -5675,7 +5675,7 @@ export interface components {
              * @example 1h30m
              */
             retention?: string | null;
-            /** @description How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three days, with at most 25 attempts that reach the handler. */
+            /** @description How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick` (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three days, with 12 attempts in the first hour, and then one in each hour. */
             retry?: components["schemas"]["RetryPreset"] | components["schemas"]["Retry"] | null;
             /** @description Runs that are waiting for their next attempt. */
             retrying: components["schemas"]["RetryingRun"][];

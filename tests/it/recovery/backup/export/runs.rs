@@ -54,30 +54,28 @@ async fn at_most_once_runs_since_the_export_are_in_doubt() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn dated_runs_since_the_export_are_sent_or_kept() {
+async fn dated_runs_since_the_export_are_sent() {
     let (old, new) = (Setup::new().await, at("3d").await);
     old.task("clearing", daily(), "/ok/").await;
 
     Exported::of(&old).import(&new, "", 0, "1 imported");
     new.advance("1m");
-    new.types("task retry --all", 0, "");
-    new.advance("1m");
-    assert_eq!(old.days("clearing"), ["0103", "0101", "0102"]);
+    assert_eq!(old.days("clearing"), ["0101", "0102", "0103"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_range_of_lost_runs_arrives_with_their_ids() {
-    let (old, new) = (Setup::new().await, at("101h").await);
+    let (old, new) = (Setup::new().await, at("1011h").await);
     old.task("hourly", json!({"every": "1h"}), "/ok/").await;
     old.types(&format!("flow pause {}", old.sink.url("")), 0, "");
-    old.advance("100h");
+    old.advance("1010h");
     old.types(&format!("flow resume {}", old.sink.url("")), 0, "");
     old.advance("1h");
 
     Exported::of(&old).import(&new, "", 0, "1 imported");
-    let ids = "runs --failed --limit 1000 -o id";
+    let ids = "runs --failed --limit 2000 -o id";
     let lost = old.types(ids, 0, "");
-    assert_eq!(lost.lines().count(), 99);
+    assert_eq!(lost.lines().count(), 1_009);
     assert_eq!(new.types(ids, 0, ""), lost);
 }
 

@@ -223,20 +223,22 @@ class Misfire(TypedDict):
     """How to handle runs that could not start on time."""
 
     grace: NotRequired[str | timedelta | None]
-    """Skip a run that would start more than this after its due time, up to `365d`. Runs are then retried only for
-    ten minutes by default. Default: no limit."""
+    """No automatic attempt starts later than this after the due time, up to `365d`. The run is then skipped.
+    Default: no limit."""
     policy: NotRequired[MisfirePolicy | None]
-    """Which missed runs of a recurring task still start: `latest` (default), `skip` for none, or `all`."""
+    """Which due times of a recurring task count: `all`, only the `latest`, or `skip` for the latest unless it is
+    late. Default: `all` if the callback has a `due` placeholder and no `last_success`, and otherwise `latest`."""
 
 
 class MisfirePatch(TypedDict):
     """A merge patch of `misfire`."""
 
     grace: NotRequired[str | timedelta | None]
-    """Skip a run that would start more than this after its due time, up to `365d`. Runs are then retried only for
-    ten minutes by default. Default: no limit."""
+    """No automatic attempt starts later than this after the due time, up to `365d`. The run is then skipped.
+    Default: no limit."""
     policy: NotRequired[MisfirePolicy | None]
-    """Which missed runs of a recurring task still start: `latest` (default), `skip` for none, or `all`."""
+    """Which due times of a recurring task count: `all`, only the `latest`, or `skip` for the latest unless it is
+    late. Default: `all` if the callback has a `due` placeholder and no `last_success`, and otherwise `latest`."""
 
 
 class OnResult(TypedDict):
@@ -476,7 +478,7 @@ class Definition(TypedDict):
     retry: NotRequired[RetryPreset | Retry | None]
     """How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick`
     (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three
-    days, with at most 25 attempts that reach the handler."""
+    days, with 12 attempts in the first hour, and then one in each hour."""
     schedule: Schedule
     """When the task runs."""
 
@@ -531,7 +533,7 @@ class NewTask(TypedDict):
     retry: NotRequired[RetryPreset | Retry | None]
     """How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick`
     (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three
-    days, with at most 25 attempts that reach the handler."""
+    days, with 12 attempts in the first hour, and then one in each hour."""
     schedule: Schedule
     """When the task runs."""
 
@@ -577,7 +579,7 @@ class DefinitionPatch(TypedDict):
     retry: NotRequired[RetryPreset | RetryPatch | None]
     """How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick`
     (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three
-    days, with at most 25 attempts that reach the handler."""
+    days, with 12 attempts in the first hour, and then one in each hour."""
     schedule: NotRequired[SchedulePatch | None]
     """When the task runs."""
 

@@ -568,7 +568,7 @@ class Task(TypedDict):
     retry: NotRequired[RetryPreset | Retry | None]
     """How a failed run is retried: `persistent` (for three days, however often the handler fails), `none`, `quick`
     (3 attempts within seconds), `patient` (10 attempts within a day), or a policy of your own. Default: for three
-    days, with at most 25 attempts that reach the handler."""
+    days, with 12 attempts in the first hour, and then one in each hour."""
     retrying: list[RetryingRun]
     """Runs that are waiting for their next attempt."""
     revision: int
