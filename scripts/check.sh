@@ -6,7 +6,7 @@
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 
-PARTS=(lint unit long-unit simulation recovery releases long short-campaigns sdk-{python,typescript,java,go} dashboard mishaps conformance)
+PARTS=(lint unit long-unit simulation rules recovery releases long short-campaigns sdk-{python,typescript,java,go} dashboard mishaps conformance)
 
 [ $# -gt 0 ] || set -- "${PARTS[@]}"
 for part; do
@@ -76,6 +76,7 @@ simulation() {
     # Without reproducible runs, a seed is useless.
     check 'simulation: two seeds, each twice' "${sim[@]}" --seeds 1..2 --twice
     check 'simulation: scenarios' "${sim[@]}" --seeds 1..1 --scenario all
+    check rules nice -n 5 "$CARGO_TARGET_DIR/debug/rules"
 }
 
 # These tests never wait either, so they get the time that the conformance suite leaves.
@@ -96,8 +97,8 @@ for script in sdk-python sdk-typescript sdk-java sdk-go dashboard; do
 done
 if is_chosen lint unit long-unit; then
     required_step 'build' nice -n 15 cargo build "${options[@]}" --all-targets
-elif is_chosen simulation recovery releases long short-campaigns conformance; then
-    required_step 'build' nice -n 15 cargo build "${options[@]}" --bin xcron-sim --test '*' --example conformance
+elif is_chosen simulation rules recovery releases long short-campaigns conformance; then
+    required_step 'build' nice -n 15 cargo build "${options[@]}" --bin xcron-sim --bin rules --test '*' --example conformance
 fi
 check 'lint: clippy' lint
 wait_for_all

@@ -48,7 +48,7 @@ run_steps() {
     case $1 in
     api | fuzz | mutations) ;;
     integrations) required_step 'build' cargo build "${options[@]}" --bin xcron --features xcron/otel ;;
-    *) required_step 'build' cargo build "${options[@]}" --bin xcron --bin xcron-sim ;;
+    *) required_step 'build' cargo build "${options[@]}" --bin xcron --bin xcron-sim --bin rules ;;
     esac
 
     case $1 in
@@ -103,7 +103,10 @@ run_steps() {
         XCRON=$built/xcron step 'queries of the dashboard' with_tool prometheus python3 -B scripts/integrations.py queries
         ;;
     fuzz) step 'fuzz targets, a minute each' with_tool cargo-fuzz scripts/fuzz.sh 60 ;;
-    seeds) step 'simulation: 1,000 seeds' "$built/xcron-sim" --seeds 1..1000 --sometimes ;;
+    seeds)
+        step 'simulation: 1,000 seeds' "$built/xcron-sim" --seeds 1..1000 --sometimes
+        step 'five rules: 2,000 random histories' "$built/rules" --random 2000
+        ;;
     mutations) step 'simulation: mutations' scripts/mutations.sh ;;
     sdks)
         for check in clients sdk-python sdk-typescript sdk-java; do

@@ -15,6 +15,8 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, advance, sleep_until};
 use xcron_cluster::raft::LogSteps;
+use xcron_outbound::channels::Messenger;
+use xcron_outbound::deliver::Deliver;
 use xcron_runtime::clock::Clock;
 use xcron_runtime::entropy::Entropy;
 use xcron_runtime::secret::ClusterSecret;
@@ -22,14 +24,12 @@ use xcron_server::config::{Config, OptionalAddress, PublicOrigins, Seeds};
 use xcron_server::node::{self, Basics, Bootstrap, LogWorld, NodeError, PeerAccess, World, bootstrap};
 use xcron_storage::store::kv::{ReadKv, Write};
 
-use crate::channels::Channels;
 use crate::clock::{NodeClock, Skew, Timeline};
 use crate::dice::{Dice, SeededEntropy};
 use crate::disk::{Disk, DiskTime, Faults, Mount, SimKv};
 use crate::history::Violation;
 use crate::net::{self, Net};
 use crate::options::STEP_US;
-use crate::targets::Targets;
 use blocking::{Applying, Jobs, Roomy};
 use log_runner::Turns;
 
@@ -49,6 +49,9 @@ pub type Ended = Result<(), String>;
 /// Called after every commit with the node, the writes, and the rows after them.
 pub type CommitCheck = Arc<dyn Fn(usize, &[Write], &dyn ReadKv) + Send + Sync>;
 
+/// Returns how a node reaches the receivers, given its number, the number of its starts, and its clocks.
+pub type ReachTargets = Arc<dyn Fn(usize, u64, Arc<NodeClock>) -> Arc<dyn Deliver> + Send + Sync>;
+
 /// What all nodes of a run share.
 #[derive(Clone)]
 pub struct Common {
@@ -56,10 +59,10 @@ pub struct Common {
     pub seed: u64,
     /// The network.
     pub net: Net,
-    /// The targets.
-    pub targets: Targets,
+    /// The receivers of callbacks.
+    pub reach_targets: ReachTargets,
     /// The alert channels.
-    pub channels: Arc<Channels>,
+    pub channels: Arc<dyn Messenger>,
     /// The settings, without addresses.
     pub config: Config,
     /// How many entries of a group's log are snapshotted and sent at once.
@@ -214,7 +217,7 @@ impl Host {
         let on_commit = common.on_commit.clone();
         let index = self.index;
         Parts {
-            deliver: common.targets.reached_from(index, self.runs, clock.clone()),
+            deliver: (common.reach_targets)(index, self.runs, clock.clone()),
             channels: common.channels.clone(),
             kv: SimKv::new(
                 mount.clone(),
@@ -261,20 +264,25 @@ impl Host {
 
     /// Runs its process until the true time `until_us`. Returns how it ended, if it ended in this step.
     pub fn step(&mut self, until_us: u64) -> Option<Ended> {
+        self.step_for(STEP_US, until_us)
+    }
+
+    /// Like [`Self::step`], for a step of any length. The network delivers nothing during a step.
+    pub fn step_for(&mut self, step_us: u64, until_us: u64) -> Option<Ended> {
         if self.is_paused {
             return None;
         }
         let process = self.process.as_mut()?;
-        if process.blocked_us >= STEP_US {
-            process.blocked_us -= STEP_US;
+        if process.blocked_us >= step_us {
+            process.blocked_us -= step_us;
             return None;
         }
         // After a pause its clocks jump, before anything else happens.
-        let stood_us = until_us - STEP_US - process.true_us;
+        let stood_us = until_us - step_us - process.true_us;
         process.own_us += own_us(stood_us, self.rate_ppm);
         let jump = Duration::from_micros(own_us(stood_us, self.rate_ppm));
-        process.timeline.step(until_us - STEP_US, until_us, process.own_us);
-        process.own_us += own_us(STEP_US, self.rate_ppm);
+        process.timeline.step(until_us - step_us, until_us, process.own_us);
+        process.own_us += own_us(step_us, self.rate_ppm);
         process.true_us = until_us;
         let until = process.began + Duration::from_micros(process.own_us);
         {
@@ -331,8 +339,8 @@ fn own_us(true_us: u64, rate_ppm: u64) -> u64 {
 
 /// What one run of a process needs.
 struct Parts {
-    deliver: Arc<dyn xcron_outbound::deliver::Deliver>,
-    channels: Arc<Channels>,
+    deliver: Arc<dyn Deliver>,
+    channels: Arc<dyn Messenger>,
     kv: SimKv,
     net: Net,
     secret: ClusterSecret,

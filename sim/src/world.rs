@@ -126,7 +126,10 @@ impl World {
         let common = Common {
             seed: options.seed,
             net: net.clone(),
-            targets: targets.clone(),
+            reach_targets: {
+                let targets = targets.clone();
+                Arc::new(move |node, starts, clock| targets.reached_from(node, starts, clock))
+            },
             channels: Channels::new(Dice::new(options.seed, "channels"), recorder.clone()),
             config,
             log_steps: options.log_steps,
@@ -374,7 +377,7 @@ impl World {
 }
 
 /// The secret's file in each step of a key change, as in `doc/operate/cluster.md`.
-fn secrets(seed: u64) -> [ClusterSecret; 4] {
+pub fn secrets(seed: u64) -> [ClusterSecret; 4] {
     let entropy = SeededEntropy::new(Dice::new(seed, "secret"));
     let (old, _) = ClusterSecret::generate(&entropy);
     let (new, _) = ClusterSecret::generate(&entropy);

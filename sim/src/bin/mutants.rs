@@ -29,6 +29,10 @@ pub fn is_on(name: &str) -> bool {
 /// The name that is shown when a scenario fails, but no invariant.
 const SCENARIO: &str = "scenario";
 
+/// The scenario of the bugs that the proof of the five rules must find, and the name of its program in the copy.
+const RULES: &str = "rules";
+const RULES_PROGRAM: &str = "xcron-mutant-rules";
+
 /// Time limit of one run.
 const RUN_SECS_MAX: u64 = 300;
 /// The search for a bug stops after this many runs without a verdict, because each may take [`RUN_SECS_MAX`].
@@ -268,20 +272,19 @@ fn build(root: &Path, mutations: &[Mutation]) -> anyhow::Result<PathBuf> {
         "[[bin]]\nname = \"xcron-sim\"",
         "[[bin]]\nname = \"xcron-mutants\"",
     )?;
+    let rules_bin = |name| format!("[[bin]]\nname = \"{name}\"");
+    replace(
+        &tree.join("sim/Cargo.toml"),
+        &rules_bin(RULES),
+        &rules_bin(RULES_PROGRAM),
+    )?;
     let version = concat!("\nversion = \"", env!("CARGO_PKG_VERSION"));
     replace(&tree.join("Cargo.toml"), version, &format!("{version}-mutants"))?;
     println!("building the product with {} bugs ...", mutations.len());
     let built = Command::new("cargo")
-        .args([
-            "build",
-            "--quiet",
-            "--offline",
-            "--workspace",
-            "--config",
-            "scripts/fast-engine.toml",
-            "--bin",
-            "xcron-mutants",
-        ])
+        .args(["build", "--quiet", "--offline", "--workspace"])
+        .args(["--config", "scripts/fast-engine.toml"])
+        .args(["--bin", "xcron-mutants", "--bin", RULES_PROGRAM])
         .arg("--manifest-path")
         .arg(tree.join("Cargo.toml"))
         .current_dir(root)
@@ -338,12 +341,16 @@ fn hunt(program: &Path, mutation: &Mutation, args: &Args) -> Search {
 
 /// Runs the mutation's scenario once, with the bug that `switched_on` names.
 fn simulate(program: &Path, mutation: &Mutation, seed: u64, switched_on: &str) -> Verdict {
-    let output = Command::new("timeout")
-        .arg(RUN_SECS_MAX.to_string())
-        .arg(program)
-        .args(["--seed", &seed.to_string(), "--scenario", &mutation.scenario])
-        .env(VARIABLE, switched_on)
-        .output();
+    let mut command = Command::new("timeout");
+    command.arg(RUN_SECS_MAX.to_string()).env(VARIABLE, switched_on);
+    if mutation.scenario == RULES {
+        command.arg(program.with_file_name(RULES_PROGRAM));
+        command.args(["--random", "100", "--world", &seed.to_string()]);
+    } else {
+        command.arg(program);
+        command.args(["--seed", &seed.to_string(), "--scenario", &mutation.scenario]);
+    }
+    let output = command.output();
 
     match output {
         Ok(output) => Verdict::of(output.status, &String::from_utf8_lossy(&output.stdout)),
