@@ -43,17 +43,17 @@ pub struct RetryPlan {
 /// What happens to the next due time while a scheduled run is being retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum NextRun {
-    /// It starts, and both runs are owed.
+    /// The next run starts, and both runs are owed.
     Owed,
-    /// It starts, and is independent of the earlier run.
+    /// The next run starts, independently of the earlier run.
     Unaffected,
     Waits,
     Skipped,
-    /// It would start, but must not be followed by an older run.
+    /// The next run replaces the earlier one, because an older run must not follow a newer one.
     Replaces,
 }
 
-/// What ends a waiting run before its attempts are used up.
+/// The reason why a waiting run ends before its attempts are used up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Obstacle {
     /// The task's `grace` is over, so the run is skipped.
@@ -198,7 +198,7 @@ impl RetryPlan {
         self.policy.age_max_ms
     }
 
-    /// What keeps the unfinished run `fire` from another attempt at `now_ms`, if anything does.
+    /// Returns the obstacle, if any, that keeps the unfinished run `fire` from another attempt at `now_ms`.
     pub fn obstacle(&self, state: &TaskState, fire: FireKey, now_ms: u64) -> Option<Obstacle> {
         let (from_ms, obstacle) = self.first_obstacle(state, fire, state.next_due_ms)?;
         (from_ms <= now_ms).then_some(obstacle)

@@ -11,16 +11,16 @@ pub const OVERDUE_AFTER: u64 = 15 * MINUTE;
 /// The time within which a chat hears of something.
 const HEARD_WITHIN: u64 = 6 * MINUTE;
 
-/// What becomes of the work of one due time.
+/// The outcome that the rules predict for the work of one due time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fate {
-    /// It is done once, at this time at the latest.
+    /// The work is done once, by this time at the latest.
     DoneBy(u64),
-    /// It is never done, and a person hears of that.
+    /// The work is never done, and a person is told so.
     Undone,
-    /// It is never done, because it does not count.
+    /// The work is never done, because the due time does not count.
     Dropped,
-    /// It is done at most once. The rules allow both.
+    /// The rules allow the work to be done once or not at all.
     Open,
 }
 
@@ -78,7 +78,7 @@ fn fate_after_failures(case: &Case, due: u64) -> Fate {
     match case.task {
         TaskKind::AtMostOnce if case.trouble != Trouble::NoConnection => Fate::Undone,
         _ if last_moment < until => Fate::Undone,
-        // Its sixth attempt comes after eight to ten minutes.
+        // The run's sixth attempt comes after eight to ten minutes.
         TaskKind::Skip if until + hanging < due + 8 * MINUTE => Fate::DoneBy(last_moment),
         TaskKind::Skip => Fate::Open,
         TaskKind::Grace if until + hanging < last_moment => Fate::DoneBy(resumes.min(last_moment)),

@@ -28,7 +28,7 @@ pub struct Request {
     pub has_done_the_work: bool,
 }
 
-/// What the receiver and the chat of one case have seen.
+/// The observations of the receiver and the chat for one case.
 #[derive(Clone, Debug, Default)]
 pub struct Seen {
     pub requests: Vec<Request>,

@@ -11,14 +11,14 @@ use crate::outside::{Outside, Seen};
 use xcron_sim::history::START_WALL_MS;
 use xcron_types::instant::rfc3339_ms;
 
-/// What can be observed of a case at the end.
+/// The observable result of a case at the end of the simulation.
 #[derive(Debug)]
 pub struct Observed {
     pub seen: Seen,
     pub open_failures: u64,
 }
 
-/// What happens at one time. A number is that of a case.
+/// One event of the simulation. The number in a variant identifies the case.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Event {
     Kill,

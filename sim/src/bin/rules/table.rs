@@ -11,7 +11,7 @@ const COLUMNS: [(&str, Trouble); 5] = [
     ("Task paused", Trouble::TaskPause { has_end: false }),
 ];
 
-/// What becomes of the first due time of a lone task, if the trouble lasts for 80 minutes.
+/// The manual's table: the outcome of a lone task's first due time when the trouble lasts for 80 minutes.
 pub fn markdown() -> String {
     let headings = COLUMNS.map(|(heading, _)| heading).join(" | ");
     let mut lines = vec![
