@@ -42,6 +42,17 @@ async fn settled_status(client: &mut Client, method: Method, path: &str) -> Stat
     .await
 }
 
+/// Revokes a token and expects 200. A 404 is accepted only after a 5xx, because that request may have revoked the token.
+async fn revoke(client: &mut Client, path: &str) {
+    let first = status(client, Method::DELETE, path, "").await;
+    if first.is_server_error() {
+        let repeated = settled_status(client, Method::DELETE, path).await;
+        assert!(matches!(repeated, StatusCode::OK | StatusCode::NOT_FOUND), "{repeated}");
+    } else {
+        assert_eq!(first, StatusCode::OK);
+    }
+}
+
 /// Waits until every node answers a caller with this token so.
 async fn everywhere(cluster: &Cluster, token: &str, wanted: StatusCode) {
     for index in 0..cluster.len() {
@@ -127,8 +138,7 @@ async fn a_token_holds_on_every_node_until_it_is_revoked() {
     // An answer without an end ends with its token.
     let mut listens = cluster.client(2).with_token(&reader);
     let events = tokio::spawn(async move { listens.request(Method::GET, "/v1/events", "").await.map(drop) });
-    // A repeated request finds the token gone if the first has revoked it.
-    settled_status(&mut anybody, Method::DELETE, "/v1/tokens/reader").await;
+    revoke(&mut anybody, "/v1/tokens/reader").await;
     everywhere(&cluster, &reader, StatusCode::UNAUTHORIZED).await;
     eventually("the events end", async || events.is_finished().then_some(())).await;
     cluster.terminate().await;
