@@ -293,3 +293,15 @@ fn sentence(finding: &HealthFinding) -> String {
         None => message,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn creates_that_keep_being_refused_fail_a_plain_check() {
+        let refusal = HealthFinding::new(FindingKind::RefusedCreates, Some("shop"), "Creates are refused");
+        let report = HealthReport::new(None, vec![refusal]);
+        assert_eq!(level_of(&report, false).exit_code(), 1);
+    }
+}

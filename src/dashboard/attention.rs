@@ -255,6 +255,7 @@ fn description(visit: &Visit, finding: &HealthFinding, omitted_runs: OmittedRuns
             visit.t("{} is paused: its callbacks are queued.").with(name).into()
         }
         FindingKind::Flow => visit.t("{} is not responding to callbacks.").with(name).into(),
+        FindingKind::LostWork => describe_lost_work(visit, finding),
         FindingKind::NoAlertRule => describe_missing_alert_rule(visit, finding),
         _ => {
             // The dashboard has no wording of its own for the other kinds, so it shows the server's text.
@@ -323,7 +324,8 @@ fn link_to_helpful_page(visit: &Visit, finding: &HealthFinding, covers_several_t
             PageLink::new(visit.t("Resume it"), format!("/flows?search={}", encoded(name)))
         }
         FindingKind::Flow => PageLink::new(visit.t("View the target"), format!("/flows?search={}", encoded(name))),
-        FindingKind::Task | FindingKind::FinishedLate | FindingKind::LostWork if !task.is_empty() => {
+        FindingKind::LostWork => PageLink::new(visit.t("See why"), format!("/tasks/{}", encoded(name))),
+        FindingKind::Task | FindingKind::FinishedLate if !task.is_empty() => {
             PageLink::new(visit.t("See why"), format!("/tasks/{}", encoded(task)))
         }
         FindingKind::NoAlertRule => PageLink::new(visit.t("Set one up"), "/alerts"),
@@ -373,6 +375,23 @@ fn is_single_run_with_error(finding: &HealthFinding) -> bool {
     // `reason` says how the last attempt ended, such as `http_503`.
     let has_failed_attempt = finding.reason.is_some();
     is_single_run && has_failed_attempt
+}
+
+fn describe_lost_work(visit: &Visit, finding: &HealthFinding) -> String {
+    let text = if finding.cause.as_deref() == Some("skipped") {
+        visit.t("Skipped runs of {}: {}")
+    } else {
+        visit.t("Dropped result notifications of {}: {}")
+    };
+    let first_task = finding.name.as_deref().unwrap_or_default();
+    let others = if finding.recurring || finding.count == 1 {
+        ""
+    } else {
+        ", …"
+    };
+    text.with(format!("{first_task}{others}"))
+        .with(grouped(finding.count))
+        .into()
 }
 
 fn describe_missing_alert_rule(visit: &Visit, finding: &HealthFinding) -> String {

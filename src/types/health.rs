@@ -126,7 +126,7 @@ named_enum! {
         NoAlertRule = "no_alert_rule",
         /// Runs that finished after their deadline, without having been reported as overdue.
         FinishedLate = "finished_late",
-        /// Work that was lost without an open failure: a dropped `on_result` notification, or a skipped run that no alert rule matches.
+        /// Work that was lost without an open failure: a dropped `on_result` notification, or a skipped run.
         LostWork = "lost_work",
         /// A task that needs a parent which is gone, or whose schedule has become coarser than its period.
         Task = "task",
@@ -187,7 +187,7 @@ pub struct HealthFinding {
     /// Whether the task is recurring.
     #[serde(default, skip_serializing_if = "is_default")]
     pub recurring: bool,
-    /// The name of the channel, calendar, flow or node, or the key of a transactional timer.
+    /// The name of the channel, calendar, flow or node, the key of a transactional timer, or the first task that lost work.
     #[serde(default, skip_serializing_if = "is_default")]
     pub name: Option<String>,
     /// The number of affected runs or periods.

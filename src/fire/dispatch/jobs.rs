@@ -149,6 +149,9 @@ impl Dispatcher {
     /// Publishes the outcomes that a job's report has recorded at `at_ms`: the missed due times that its run replaces,
     /// and the run's own outcome if it has an `end_reason`.
     fn publish_skips_and_outcome(&self, group: &Group, ticket: &JobTicket, at_ms: u64, end_reason: Option<Reason>) {
+        if end_reason.is_some() {
+            self.note_dropped_notification(group, ticket.key, ticket.fire);
+        }
         if self.0.events.is_heard() {
             let first_skipped_ms = ticket.expected_ms;
             self.tell(group, (ticket.key, ticket.fire), first_skipped_ms, (at_ms, end_reason));
@@ -157,6 +160,7 @@ impl Dispatcher {
 
     /// Publishes the run's outcome to any event subscribers, if the run has ended at `at_ms` for `end_reason`.
     fn publish_outcome(&self, group: &Group, task: TaskKey, run: FireKey, at_ms: u64, end_reason: Option<Reason>) {
+        self.note_dropped_notification(group, task, run);
         if self.0.events.is_heard() {
             self.tell(group, (task, run), run.due_ms, (at_ms, end_reason));
         }

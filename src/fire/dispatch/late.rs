@@ -7,13 +7,16 @@ use parking_lot::Mutex;
 
 use crate::dispatch::Dispatcher;
 use crate::dispatch::loaded_task::LoadedTask;
+use xcron_cluster::raft::Group;
 use xcron_cluster::router::KnownDirectory;
+use xcron_core::apply::View;
 use xcron_core::features::alerts::successes::{Successes, WatchedTargets};
 use xcron_core::features::overdue::late::{FinishedRun, LateWork, Loss};
 use xcron_core::op::{AttemptResult, RecordAttempt};
 use xcron_core::reason::Reason;
-use xcron_core::task::{FireKey, Trigger, Verdict};
+use xcron_core::task::{FireKey, TaskState, Trigger, Verdict};
 use xcron_types::health::HealthFinding;
+use xcron_types::id::TaskKey;
 use xcron_types::limits::RESULTS_MAX;
 
 #[derive(Default)]
@@ -82,6 +85,27 @@ impl Dispatcher {
         }
     }
 
+    /// Adds the notification of a job that has just ended to the health report, if the task had no room for it.
+    pub(super) fn note_dropped_notification(&self, group: &Group, key: TaskKey, fire: FireKey) {
+        let store = group.store();
+        let Ok(Some(state)) = store.state(key) else { return };
+        if state.results.len() < RESULTS_MAX || state.results.iter().any(|(_, outcome)| outcome.fire == fire) {
+            return;
+        }
+
+        if let Some(outcome) = state.outcomes.iter().rfind(|outcome| outcome.fire == fire)
+            && wants_notification(&state, outcome.verdict)
+            && let Ok(Some(task)) = store.task(key)
+            && let Some(on_result) = &task.definition.callback.on_result
+            && let Some(directory) = self.known_directory()
+        {
+            let run = FinishedRun::new(&task.id, &state, fire, outcome.at_ms);
+            let labels = &task.definition.labels;
+            let mut work = self.0.late_runs.work.lock();
+            work.add_loss(&run, Loss::Notification, &on_result.url, labels, &directory);
+        }
+    }
+
     /// Adds a run to the health report if it has finished after its deadline, unless that delay was already reported.
     fn note_if_late(&self, task: &LoadedTask, fire: FireKey, finished_ms: u64) {
         let mut run = FinishedRun::new(&task.id, &task.state, fire, finished_ms);
@@ -115,6 +139,9 @@ fn loses_notification(task: &LoadedTask, record: &RecordAttempt) -> bool {
         return verdict != Verdict::Delivered;
     }
 
-    let is_wanted = (task.state.definition_summary.on_result).is_some_and(|call| call.when.includes(verdict));
-    is_wanted && task.state.results.len() >= RESULTS_MAX
+    wants_notification(&task.state, verdict) && task.state.results.len() >= RESULTS_MAX
+}
+
+fn wants_notification(state: &TaskState, verdict: Verdict) -> bool {
+    (state.definition_summary.on_result).is_some_and(|call| call.when.includes(verdict))
 }

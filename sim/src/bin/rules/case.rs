@@ -46,8 +46,10 @@ pub enum Meanwhile {
     OthersSucceed,
     Edit,
     Rollback,
-    /// The node is killed and started again, so that the task gets a new leader.
+    /// The only node is killed and started again.
     Restart,
+    /// The task's leader is killed in a cluster of three nodes, and returns as a follower.
+    Failover,
 }
 
 pub const TASKS: [TaskKind; 10] = [
@@ -77,13 +79,14 @@ pub const TROUBLES: [Trouble; 11] = [
     Trouble::FlowPause { has_end: true },
 ];
 
-const MEANWHILES: [Meanwhile; 6] = [
+const MEANWHILES: [Meanwhile; 7] = [
     Meanwhile::Nothing,
     Meanwhile::OthersFail,
     Meanwhile::OthersSucceed,
     Meanwhile::Edit,
     Meanwhile::Rollback,
     Meanwhile::Restart,
+    Meanwhile::Failover,
 ];
 
 /// When a trouble begins and ends, and when something happens meanwhile. Each is half a minute away from any due time.
@@ -151,7 +154,12 @@ impl Case {
     /// Whether the task has an alert rule and a chat. Reviewing their incidents takes most of a world's time, so only
     /// some cases have them.
     pub fn has_chat(&self) -> bool {
-        self.meanwhile == Meanwhile::Nothing || (self.meanwhile == Meanwhile::Restart && self.task == TaskKind::Timer)
+        self.meanwhile == Meanwhile::Nothing || (self.loses_leader() && self.task == TaskKind::Timer)
+    }
+
+    /// Whether the task's leader is killed during the trouble.
+    pub fn loses_leader(&self) -> bool {
+        matches!(self.meanwhile, Meanwhile::Restart | Meanwhile::Failover)
     }
 
     /// Which of [`WORLDS`] plays the case. A node's death and its restart concern all tasks on it.
@@ -160,13 +168,14 @@ impl Case {
             (Trouble::DeadNode, _) => 0,
             (_, Meanwhile::Nothing) => 1,
             (_, Meanwhile::Restart) => 2,
+            (_, Meanwhile::Failover) => 4,
             _ => 3,
         }
     }
 }
 
 /// The number of worlds that together play all combinations.
-pub const WORLDS: u64 = 4;
+pub const WORLDS: u64 = 5;
 
 /// The combinations that belong to one world.
 pub fn combinations(world: u64) -> Vec<Case> {
@@ -201,7 +210,7 @@ pub fn random(seed: u64, count: usize) -> Vec<Case> {
 
     let draw = |_| {
         let case = dice.pick(&pool);
-        let concerns_node = case.trouble == Trouble::DeadNode || case.meanwhile == Meanwhile::Restart;
+        let concerns_node = case.trouble == Trouble::DeadNode || case.loses_leader();
         let times = if concerns_node {
             of_node
         } else {

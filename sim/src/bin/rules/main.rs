@@ -1,12 +1,12 @@
-//! The proof of the five rules (doc/start/rules.md): plays tasks through troubles on a whole node in virtual time, and
+//! The proof of the five rules (doc/start/rules.md): plays tasks through troubles on whole nodes in virtual time, and
 //! compares what their receivers and chats saw with a model of the rules.
 //!
-//! A *world* is one node with many cases side by side. Virtual time needs a process of its own, so each world gets one.
+//! A *world* is one cluster with many cases side by side. Virtual time needs a process of its own, so each world gets one.
 
 mod case;
+mod cluster;
 mod compare;
 mod model;
-mod node;
 mod outside;
 mod play;
 mod table;

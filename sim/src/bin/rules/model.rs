@@ -133,7 +133,7 @@ pub fn may_send(case: &Case, due: u64, time: u64) -> bool {
 /// Rule 2: the most requests that may have reached the handler when `age` has passed since the first.
 pub fn requests_max(case: &Case, age: u64) -> u64 {
     // The node does not record a request that is in flight when it is killed.
-    let unrecorded = u64::from(case.meanwhile == Meanwhile::Restart);
+    let unrecorded = u64::from(case.loses_leader());
     match case.task {
         TaskKind::AtMostOnce => 1,
         TaskKind::Skip => 6 + unrecorded,

@@ -1,4 +1,4 @@
-//! Plays cases side by side on one node, through its API.
+//! Plays cases side by side on one cluster, through its API.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +6,7 @@ use hyper::Method;
 use serde_json::{Value, json};
 
 use crate::case::{Case, END, FIRST_DUE, GRACE, Meanwhile, TaskKind, Trouble};
-use crate::node::Node;
+use crate::cluster::Cluster;
 use crate::outside::{Outside, Seen};
 use xcron_sim::history::START_WALL_MS;
 use xcron_types::instant::rfc3339_ms;
@@ -30,7 +30,8 @@ enum Event {
 
 pub fn play(seed: u64, cases: &[Case]) -> Vec<Observed> {
     let outside = Outside::new(cases);
-    let mut node = Node::found(seed, &outside);
+    let has_failover = cases.iter().any(|case| case.meanwhile == Meanwhile::Failover);
+    let mut cluster = Cluster::initialise(seed, if has_failover { 3 } else { 1 }, &outside);
     let named: Vec<Named> = cases
         .iter()
         .enumerate()
@@ -39,32 +40,32 @@ pub fn play(seed: u64, cases: &[Case]) -> Vec<Observed> {
 
     // A namespace's first channel gets the rule `fallback`. Without it, each case hears only through its own rule.
     let channel = json!({"kind": "slack", "url": "http://chat.test/operator"});
-    node.write(&Method::PUT, "/v1/channels/operator", &channel);
-    node.write(&Method::DELETE, "/v1/alerts/fallback", &Value::Null);
+    cluster.write(&Method::PUT, "/v1/channels/operator", &channel);
+    cluster.write(&Method::DELETE, "/v1/alerts/fallback", &Value::Null);
     for case in &named {
-        case.create(&mut node);
+        case.create(&mut cluster);
     }
     assert!(
-        cases.iter().all(|case| node.now() < case.times.from),
+        cases.iter().all(|case| cluster.now() < case.times.from),
         "the setup takes too long"
     );
 
     for (time, event) in events(cases) {
-        run_until(&mut node, &outside, time);
+        run_until(&mut cluster, &outside, time);
         match event {
-            Event::Kill => node.kill(),
-            Event::Start => node.start(),
-            Event::Pause(number) => named[number].pause(&mut node),
-            Event::Resume(number) => named[number].act_on_paused(&mut node, "resume", &Value::Null),
-            Event::Edit(number) => named[number].edit(&mut node),
+            Event::Kill => cluster.kill_leader(),
+            Event::Start => cluster.start_killed(),
+            Event::Pause(number) => named[number].pause(&mut cluster),
+            Event::Resume(number) => named[number].act_on_paused(&mut cluster, "resume", &Value::Null),
+            Event::Edit(number) => named[number].edit(&mut cluster),
         }
     }
-    run_until(&mut node, &outside, END);
+    run_until(&mut cluster, &outside, END);
 
     let seen = outside.seen.lock().clone();
     let observe = |(case, seen): (&Named, Seen)| Observed {
         seen,
-        open_failures: case.open_failures(&mut node),
+        open_failures: case.open_failures(&mut cluster),
     };
     named.iter().zip(seen).map(observe).collect()
 }
@@ -85,6 +86,9 @@ fn events(cases: &[Case]) -> BTreeSet<(u64, Event)> {
 
         match case.meanwhile {
             Meanwhile::Restart => events.extend([(times.meanwhile, Event::Kill), (times.meanwhile, Event::Start)]),
+            Meanwhile::Failover => {
+                events.extend([(times.meanwhile, Event::Kill), (times.meanwhile + 10, Event::Start)]);
+            }
             Meanwhile::Edit | Meanwhile::Rollback => events.extend([(times.meanwhile, Event::Edit(number))]),
             Meanwhile::Nothing | Meanwhile::OthersFail | Meanwhile::OthersSucceed => {}
         }
@@ -93,14 +97,14 @@ fn events(cases: &[Case]) -> BTreeSet<(u64, Event)> {
 }
 
 /// Lets time pass, and reports the success of each job a second after its start.
-fn run_until(node: &mut Node, outside: &Outside, time: u64) {
-    while node.now() < time {
+fn run_until(cluster: &mut Cluster, outside: &Outside, time: u64) {
+    while cluster.now() < time {
         let accepted = std::mem::take(&mut *outside.accepted_jobs.lock());
-        node.idle();
+        cluster.idle();
 
         for url in accepted {
             let path = &url[url.find("/v1/").expect("a URL of the API")..];
-            node.write(&Method::POST, path, &json!({"status": "succeeded"}));
+            cluster.write(&Method::POST, path, &json!({"status": "succeeded"}));
         }
     }
 }
@@ -133,44 +137,44 @@ impl Named {
         format!("/v1/{collection}/{}{action}?namespace={}", self.name, self.namespace)
     }
 
-    fn create_chat(&self, node: &mut Node) {
+    fn create_chat(&self, cluster: &mut Cluster) {
         let name = &self.name;
-        node.write(
+        cluster.write(
             &Method::PUT,
             &self.path("channels", ""),
             &json!({"kind": "slack", "url": format!("http://chat.test/{name}")}),
         );
-        node.write(
+        cluster.write(
             &Method::PUT,
             &self.path("alerts", ""),
             &json!({"match": {"tasks": [name]}, "channels": [name]}),
         );
         if self.namespace == *name {
             let fallback = format!("/v1/alerts/fallback?namespace={name}");
-            node.write(&Method::DELETE, &fallback, &Value::Null);
+            cluster.write(&Method::DELETE, &fallback, &Value::Null);
         }
     }
 
-    fn create(&self, node: &mut Node) {
+    fn create(&self, cluster: &mut Cluster) {
         let name = &self.name;
         let url = format!("{}/work", self.origin);
         if self.case.has_chat() {
-            self.create_chat(node);
+            self.create_chat(cluster);
         }
 
         if self.case.task == TaskKind::Original {
             let due = (START_WALL_MS / 1_000 + FIRST_DUE).to_string();
             let task = json!({"task_id": name, "type": 2, "format": due, "callback": {"url": url}});
-            node.write(&Method::POST, "/xcron/createTask", &task);
+            cluster.write(&Method::POST, "/xcron/createTask", &task);
         } else {
-            node.write(&Method::PUT, &self.path("tasks", ""), &definition(self.case.task, &url));
+            cluster.write(&Method::PUT, &self.path("tasks", ""), &definition(self.case.task, &url));
         }
 
         if matches!(self.case.meanwhile, Meanwhile::OthersFail | Meanwhile::OthersSucceed) {
             // After the trouble, the other task has nothing more to show.
             let schedule = json!({"cron": "* * * * *", "end_at": instant(self.case.times.until + 900)});
             let path = format!("/v1/tasks/other-{name}?namespace={}", self.namespace);
-            node.write(
+            cluster.write(
                 &Method::PUT,
                 &path,
                 &json!({"schedule": schedule, "callback": {"url": url}, "retry": "none"}),
@@ -178,7 +182,7 @@ impl Named {
         }
     }
 
-    fn pause(&self, node: &mut Node) {
+    fn pause(&self, cluster: &mut Cluster) {
         let has_end = matches!(
             self.case.trouble,
             Trouble::TaskPause { has_end: true } | Trouble::FlowPause { has_end: true }
@@ -188,50 +192,50 @@ impl Named {
         } else {
             json!({})
         };
-        self.act_on_paused(node, "pause", &body);
+        self.act_on_paused(cluster, "pause", &body);
     }
 
-    fn act_on_paused(&self, node: &mut Node, action: &str, body: &Value) {
+    fn act_on_paused(&self, cluster: &mut Cluster, action: &str, body: &Value) {
         if matches!(self.case.trouble, Trouble::TaskPause { .. }) {
-            return write_unless_finished(node, &Method::POST, &self.path("tasks", &format!("/{action}")), body);
+            return write_unless_finished(cluster, &Method::POST, &self.path("tasks", &format!("/{action}")), body);
         }
 
         let flow = self.origin.replace(':', "%3A").replace('/', "%2F");
-        node.write(
+        cluster.write(
             &Method::POST,
             &format!("/v1/flows/{flow}/{action}?namespace={}", self.namespace),
             body,
         );
     }
 
-    fn edit(&self, node: &mut Node) {
+    fn edit(&self, cluster: &mut Cluster) {
         let patch = json!({"callback": {"headers": {"x-edited": "yes"}}});
-        write_unless_finished(node, &Method::PATCH, &self.path("tasks", ""), &patch);
+        write_unless_finished(cluster, &Method::PATCH, &self.path("tasks", ""), &patch);
 
         if self.case.meanwhile != Meanwhile::Rollback {
             return;
         }
         if self.case.due_times().len() > 1 {
-            node.write(&Method::POST, &self.path("tasks", "/rollback"), &json!({"revision": 1}));
+            cluster.write(&Method::POST, &self.path("tasks", "/rollback"), &json!({"revision": 1}));
         } else {
             // A timer remembers no edit, so it is written back.
             let patch = json!({"callback": {"headers": null}});
-            write_unless_finished(node, &Method::PATCH, &self.path("tasks", ""), &patch);
+            write_unless_finished(cluster, &Method::PATCH, &self.path("tasks", ""), &patch);
         }
     }
 
-    fn open_failures(&self, node: &mut Node) -> u64 {
-        let (_, task) = node.call(&Method::GET, &self.path("tasks", ""), &Value::Null);
+    fn open_failures(&self, cluster: &mut Cluster) -> u64 {
+        let (_, task) = cluster.call(&Method::GET, &self.path("tasks", ""), &Value::Null);
         task["open_failures"].as_u64().unwrap_or(0)
     }
 }
 
 /// A timer may have finished before the write.
-fn write_unless_finished(node: &mut Node, method: &Method, path: &str, body: &Value) {
-    let (status, response) = node.call(method, path, body);
+fn write_unless_finished(cluster: &mut Cluster, method: &Method, path: &str, body: &Value) {
+    let (status, response) = cluster.call(method, path, body);
     let task_path = path.replace("/pause", "").replace("/resume", "");
     if !status.is_success() {
-        let (_, task) = node.call(&Method::GET, &task_path, &Value::Null);
+        let (_, task) = cluster.call(&Method::GET, &task_path, &Value::Null);
         assert_ne!(task["status"], "pending", "{path}: {status} {response}");
     }
 }

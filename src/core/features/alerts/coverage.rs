@@ -2,6 +2,7 @@
 
 use crate::directory::Directory;
 use crate::features::alerts::rule::Rule;
+use crate::features::overdue::late::Loss;
 use crate::flow::parts_of;
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::tokens::Scope;
@@ -72,7 +73,8 @@ pub(super) fn is_unwatched(finding: &HealthFinding, directory: &Directory, dead_
         return false;
     };
     // A channel without incidents gets only events, so it never hears of the other findings.
-    let has_events = matches!(finding.kind, FindingKind::Overdue | FindingKind::OpenFailures);
+    let has_events = matches!(finding.kind, FindingKind::Overdue | FindingKind::OpenFailures)
+        || Loss::SkippedRun.is_reported_by(finding);
     let is_about_tasks = has_events || finding.kind.is_past() || finding.task.is_some();
 
     for (name, rule) in directory.rules_of(namespace) {

@@ -13,13 +13,13 @@ use crate::features::overdue::assess::DEFAULT_OVERDUE_AFTER_MS;
 use crate::features::overdue::findings::matching_rules;
 use crate::features::periods::dates::Dates;
 use crate::task::{FireKey, Task, TaskState};
-use xcron_types::health::{FindingKind, HealthFinding};
+use xcron_types::health::{FindingKind, FindingSeverity, HealthFinding};
 use xcron_types::id::TaskId;
 use xcron_types::instant::duration;
 use xcron_types::json::Timestamp;
 
 const KEPT_MS: u64 = 24 * 3_600_000;
-/// A run that finishes this long after the previous one starts a new count.
+/// A run that finishes this long after the previous one starts a new count. Until then, lost work needs attention.
 const EPISODE_GAP_MS: u64 = 3_600_000;
 /// Maximum number of findings for each namespace. The oldest makes room for a new one.
 const FINDINGS_MAX: usize = 20;
@@ -38,6 +38,11 @@ impl Loss {
             Self::SkippedRun => "skipped",
             Self::Notification => "notification_dropped",
         }
+    }
+
+    /// Whether `finding` reports this kind of loss.
+    pub fn is_reported_by(self, finding: &HealthFinding) -> bool {
+        finding.kind == FindingKind::LostWork && finding.cause.as_deref() == Some(self.cause())
     }
 }
 
@@ -153,14 +158,15 @@ impl LateWork {
         labels: &[(String, String)],
         directory: &Directory,
     ) {
-        if let Some(mut finding) = finding_about(FindingKind::FinishedLate, run, url, labels, directory) {
+        let mut finding = finding_about(FindingKind::FinishedLate, run, url, labels, directory);
+        if !finding.alert_rules.is_empty() || has_fallback_rule(directory, finding.kind) {
             finding.has_deadline = run.overdue_after_ms.is_some();
             finding.cause = Some("finished_late".to_owned());
             self.count(finding, run, delay_ms);
         }
     }
 
-    /// Counts the `loss` of a run or of its notification, like [`Self::add`].
+    /// Counts the `loss` of a run or of its notification, like [`Self::add`], but whether or not a rule covers its task.
     pub fn add_loss(
         &mut self,
         run: &FinishedRun<'_>,
@@ -169,15 +175,9 @@ impl LateWork {
         labels: &[(String, String)],
         directory: &Directory,
     ) {
-        let Some(mut finding) = finding_about(FindingKind::LostWork, run, url, labels, directory) else {
-            return;
-        };
-
-        // A rule that matches the task gets an event for a skipped run.
-        if loss == Loss::Notification || finding.alert_rules.is_empty() {
-            finding.cause = Some(loss.cause().to_owned());
-            self.count(finding, run, 0);
-        }
+        let mut finding = finding_about(FindingKind::LostWork, run, url, labels, directory);
+        finding.cause = Some(loss.cause().to_owned());
+        self.count(finding, run, 0);
     }
 
     fn count(&mut self, finding: HealthFinding, run: &FinishedRun<'_>, delay_ms: u64) {
@@ -215,24 +215,21 @@ impl LateWork {
             episodes.retain(|episode| now_ms < episode.last_ms + KEPT_MS);
             !episodes.is_empty()
         });
-        self.0.values().flatten().map(Episode::describe).collect()
+        let episodes = self.0.values().flatten();
+        episodes.map(|episode| episode.describe(now_ms)).collect()
     }
 }
 
-/// Builds the health finding of this `kind` for a run, still without a message or a count. `None` if no alert rule covers the
-/// run's task.
+/// Builds the health finding of this `kind` for a run, still without a message or a count.
 fn finding_about(
     kind: FindingKind,
     run: &FinishedRun<'_>,
     url: &str,
     labels: &[(String, String)],
     directory: &Directory,
-) -> Option<HealthFinding> {
+) -> HealthFinding {
     let mut finding = HealthFinding::new(kind, Some(run.task_id.namespace()), "");
     finding.alert_rules = matching_rules(directory, run.task_id, labels);
-    if finding.alert_rules.is_empty() && !has_fallback_rule(directory, finding.kind) {
-        return None;
-    }
 
     // Name the task only if it is recurring. The many one-shots that are late after an outage then share one finding
     // per target.
@@ -243,7 +240,7 @@ fn finding_about(
     }
 
     finding.target = Some(event::target(url));
-    Some(finding)
+    finding
 }
 
 impl Episode {
@@ -256,13 +253,20 @@ impl Episode {
             && own.alert_rules == finding.alert_rules
     }
 
-    fn describe(&self) -> HealthFinding {
+    fn describe(&self, now_ms: u64) -> HealthFinding {
         let task = &self.first_task;
         let delay = duration(self.longest_ms / 1_000 * 1_000);
 
         let mut finding = self.finding.clone();
         finding.since = Some(Timestamp::from_millis(self.last_ms));
-        let is_notification = finding.cause.as_deref() == Some(Loss::Notification.cause());
+        if finding.kind == FindingKind::LostWork {
+            finding.name = Some(task.clone());
+        }
+        if finding.kind == FindingKind::LostWork && now_ms < self.last_ms + EPISODE_GAP_MS {
+            finding.severity = FindingSeverity::Unfinished;
+        }
+
+        let is_notification = Loss::Notification.is_reported_by(&finding);
         let what_happened = match (finding.kind, finding.count) {
             (FindingKind::LostWork, _) if is_notification => "lost the notification to on_result".to_owned(),
             (FindingKind::LostWork, 1) => "was skipped".to_owned(),

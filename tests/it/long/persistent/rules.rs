@@ -1,11 +1,17 @@
 //! The parts of the five rules that need commands, several days or a second namespace. `sim/src/bin/rules` has the others.
 
+use std::collections::BTreeSet;
+
 use hyper::Method;
 use serde_json::json;
 
 use super::Outage;
-use crate::harness::eventually;
+use super::shop::Shop;
+use crate::flows::call;
+use crate::harness::command::ends;
 use crate::harness::node::Place;
+use crate::harness::{eventually, wall_ms};
+use xcron_types::instant::rfc3339_ms;
 
 impl Outage {
     fn create_with(&self, flags: &str, path: &str) {
@@ -158,4 +164,118 @@ async fn a_job_is_overdue_long_before_its_next_due_time_if_its_successes_were_sh
     outage.node.types("check", 0, "");
     advance("2m").await;
     outage.node.types("check", 1, "overdue=1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lost_work_fails_a_strict_check_for_an_hour_even_without_a_chat() {
+    let outage = Outage::begin().await;
+    outage.create_with("--after 1s --grace 10s", "/work");
+
+    outage.node.advance("1m");
+    outage
+        .node
+        .types("check", 0, "ATTENTION: Namespace default: t was skipped");
+    outage.node.types("check --strict", 1, "t was skipped");
+    outage.node.advance("1h");
+    outage.node.types("check --strict --details", 0, "t was skipped");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_operator_hears_of_a_skipped_timer_of_a_team_whose_chat_is_dead() {
+    let outage = Outage::begin().await;
+    outage.add_chat();
+    let dead_chat = "channel set dead --namespace team --kind slack --url http://127.0.0.1:9/";
+    outage.node.types(dead_chat, 0, "");
+
+    outage.create_with("--namespace team --after 1s --grace 10s", "/work");
+    outage.chat_hears("t was skipped").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_notification_that_is_dropped_at_the_end_of_a_job_is_reported() {
+    let outage = Outage::begin().await;
+    let jobs = Shop::start_down().await;
+    jobs.respond(202, 0);
+    let callback =
+        json!({"url": jobs.origin, "completion": {"timeout": "10s"}, "on_result": {"url": outage.shop.origin}});
+    let schedule = json!({"after": null, "every": "1m"});
+    outage
+        .create(
+            "t",
+            "",
+            json!({"schedule": schedule, "callback": callback, "retry": null}),
+        )
+        .await;
+
+    let advance = json!({"by": "570s", "wait": "1ms"});
+    outage.node.call(Method::POST, "/v1/clock/advance", advance).await;
+    eventually("the ninth notification is dropped", async || {
+        let report = outage.node.get("/v1/health").await;
+        report.contains("t lost the notification to on_result").then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_waiting_run_is_done_once_after_a_restore() {
+    let (old, new, shop) = (Place::new(), Place::new(), Shop::start_down().await);
+    let (node, backup) = (old.node().set("groups", 1).start().await, old.path("backup"));
+    let yearly = json!({"cron": "0 0 29 2 *"});
+    let tasks = [
+        ("timer", json!({"schedule": {"after": "1ms"}})),
+        (
+            "grace",
+            json!({"schedule": {"after": "1ms"}, "misfire": {"grace": "1h"}}),
+        ),
+        ("latest", json!({"schedule": yearly})),
+        ("all", json!({"schedule": yearly, "misfire": {"policy": "all"}})),
+        (
+            "skip",
+            json!({"schedule": yearly, "misfire": {"policy": "skip"}, "retry": "persistent"}),
+        ),
+    ];
+    for (id, mut task) in tasks.clone() {
+        task["callback"] = json!({"url": shop.origin});
+        call(
+            &mut node.client(),
+            Method::PUT,
+            &format!("/v1/tasks/{id}"),
+            task.clone(),
+        )
+        .await;
+        if task["schedule"] == yearly {
+            let touch = json!({"at": rfc3339_ms(wall_ms() + 1_000)});
+            call(
+                &mut node.client(),
+                Method::POST,
+                &format!("/v1/tasks/{id}/touch"),
+                touch,
+            )
+            .await;
+        }
+    }
+    let ids = || BTreeSet::from_iter(shop.received().into_iter().map(|request| request.webhook_id));
+    eventually("each has failed", async || (ids().len() == tasks.len()).then_some(())).await;
+
+    ends(
+        &format!("backup create {} --api {}", backup.display(), node.address()),
+        0,
+        "",
+    );
+    node.kill();
+    ends(
+        &format!("backup restore {} --data {}", backup.display(), new.data().display()),
+        0,
+        "",
+    );
+    shop.repair();
+    let node = new.node().start().await;
+    ends(&format!("cluster resume-runs --api {}", node.address()), 0, "");
+
+    eventually("all are done", async || {
+        (shop.succeeded().len() >= tasks.len()).then_some(())
+    })
+    .await;
+    let done = BTreeSet::from_iter(shop.succeeded().into_iter().map(|request| request.task));
+    assert_eq!([done.len(), shop.succeeded().len(), ids().len()], [tasks.len(); 3]);
 }

@@ -13,6 +13,7 @@ use crate::features::alerts::incidents::subject::{Subject, counts_unlisted_tasks
 use crate::features::alerts::incidents::totals::Overlap;
 use crate::features::alerts::message::{AlertEvent, EventDigest};
 use crate::features::alerts::sending::settings_hash;
+use crate::features::overdue::late::Loss;
 use crate::task::{Definition, RuleId, TaskState, TaskView, Trigger, Verdict};
 use xcron_types::cluster::ClusterProblem;
 use xcron_types::health::{FindingKind, FindingSeverity, HealthFinding};
@@ -452,9 +453,14 @@ impl Observations {
         let subject = Subject::of_runs(finding, &self.namespace);
         let is_matched = evidence.rule_matches_tasks_of(finding);
         if !is_matched && !is_fallback {
-            if finding.needs_attention() {
+            if finding.needs_attention() && !finding.kind.is_past() {
                 self.unreported_subjects.insert(subject);
             }
+            return;
+        }
+
+        // A rule that matches the task gets an event for each skipped run.
+        if is_matched && Loss::SkippedRun.is_reported_by(finding) {
             return;
         }
 
