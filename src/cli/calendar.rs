@@ -40,7 +40,7 @@ Examples:
   xcron calendar import cn holidays.csv
   xcron calendar import uk bank-holidays.json --region scotland
   xcron calendar import lk holidays.csv --end exclusive --kind 'Bank holiday=skip'
-  xcron calendar set cn --holiday 2100-10-08 --workday 2100-10-09
+  xcron calendar set cn --holiday 2100-10-08 --workday 2100-10-09 --valid-until 2100-12-31
   xcron calendar set gulf --weekend FRI,SAT
   xcron task create --cron '0 1 * * *' --tz Asia/Shanghai --calendar cn --business-day 1 --to http://127.0.0.1:9000/clear
 

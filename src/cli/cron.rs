@@ -115,7 +115,7 @@ fn text(args: &NextArgs, clock: &dyn Clock) -> Result<String, String> {
     };
     let after_ms = match args.from {
         None => clock.wall_ms(),
-        Some(Written::Absolute(ms)) => ms,
+        Some(Written::Absolute(ms) | Written::Offset(ms, _)) => ms,
         Some(Written::Local(ms)) => LocalClock::new(cron.timezone())
             .map_err(|error| error.to_string())?
             .instant_ms(ms),

@@ -172,7 +172,9 @@ pub(super) async fn online(api: &Api, show: Show, command: Command) -> anyhow::R
             let response = client.pause_flow(&name, &PauseFlow { note, until }).raw().await?;
             note_if_unused(api, &name).await;
 
-            let message = match until {
+            // A flow that was paused already keeps its end.
+            let flow: Flow = serde_json::from_slice(&response.body)?;
+            let message = match flow.paused.and_then(|pause| pause.until) {
                 Some(until) => format!("paused {name}; due runs wait until {until}"),
                 None => format!("paused {name}; due runs wait until 'xcron flow resume {name}'"),
             };

@@ -19,15 +19,15 @@ use xcron_types::text::counted;
 const EXAMPLES: &str = "\
 Examples:
   xcron recover --as-sole-voter --data /var/lib/xcron          show what survived, and confirm
-  xcron recover --as-sole-voter --data /var/lib/xcron --yes --hold-runs
+  xcron recover --as-sole-voter --data /var/lib/xcron --yes
 
 Use this only when the other nodes are permanently lost. Writes that did not reach this directory are lost.
+So no task runs until 'xcron cluster resume-runs'.
 Never restart another node with its old data: its tasks would run twice.";
 
 /// Arguments of `xcron recover`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = EXAMPLES)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent flags")]
 pub(super) struct Args {
     /// Make the node of this directory the only voter of every group, in a cluster with a new id
     #[arg(long, required = true)]
@@ -41,9 +41,6 @@ pub(super) struct Args {
     /// Skip the confirmation
     #[arg(long)]
     yes: bool,
-    /// Run no tasks until 'xcron cluster resume-runs'; always so if the flows and their pauses are missing
-    #[arg(long = "hold-runs")]
-    hold_firing: bool,
     #[command(flatten)]
     format: Format,
 }
@@ -56,14 +53,8 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
     };
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
-        let mut directory = Offline::open(&config)?;
+        let directory = Offline::open(&config)?;
         let survey = directory.survey().await?;
-
-        // The tasks of paused flows would run before those pauses are imported.
-        let holds_runs = args.hold_firing || !survey.holds(GroupId::DIRECTORY);
-        if holds_runs {
-            directory.hold_firing();
-        }
 
         let format = args.format;
         format.text(&(summary(&survey) + &lacks(&survey)))?;
@@ -90,9 +81,10 @@ pub(super) fn run(args: Args) -> anyhow::Result<ExitCode> {
         }
         let cluster = directory.become_sole_voter().await?;
         format.text(&done(cluster, &survey))?;
-        if holds_runs {
-            format.text("Runs are on hold until you run 'xcron cluster resume-runs'\n")?;
-        }
+        format.text(
+            "Runs are on hold, because a lost delete can bring a task back. 'xcron cluster resume-runs --dry-run' lists the \
+             overdue ones, and 'xcron cluster resume-runs' ends the hold\n",
+        )?;
 
         result["cluster"] = format!("{cluster:032x}").into();
         format.if_json(&result)?;

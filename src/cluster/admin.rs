@@ -164,6 +164,11 @@ pub trait ClusterCalls: Send + Sync + 'static {
         None
     }
 
+    /// The oldest release (`core/release.rs`) among the known nodes.
+    fn release(&self) -> u16 {
+        xcron_core::release::RELEASE
+    }
+
     /// The state of the cluster, as this node sees it.
     fn status(&self) -> BoxFuture<'_, ClusterStatus>;
 
@@ -238,6 +243,10 @@ impl ClusterCalls for Cluster {
 
     fn own_node(&self) -> Option<NodeId> {
         Some(self.0.node)
+    }
+
+    fn release(&self) -> u16 {
+        crate::router::LeaderHints::release(&self.0.routes)
     }
 
     fn status(&self) -> BoxFuture<'_, ClusterStatus> {

@@ -24,6 +24,9 @@ use xcron_types::limits::{PLACEHOLDERS_MAX, SCHEDULE_STEPS_MAX};
 /// month names.
 const SAMPLE_MS: u64 = 1_822_221_296_789;
 
+/// Stands for a literal `{{`.
+const ESCAPE: &str = "{{{{";
+
 /// The context in which a placeholder appears, which determines how its value is escaped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum EscapeContext {
@@ -116,29 +119,55 @@ fn render_text(template: &str, context: EscapeContext, values: &Values<'_>) -> S
     rendered
 }
 
+/// The time that the callback computes from `due_ms` by business days, with the calendar that was in force at
+/// `calendar_ms`. `None` if it has no such placeholder.
+pub(crate) fn business_time(definition: &Definition, due_ms: u64, calendar_ms: u64) -> Option<String> {
+    let calendar = calendar_as_of(definition, calendar_ms).filter(|_| definition.callback.is_template())?;
+
+    let mut shifts = None;
+    for_each_text(&definition.callback, |_, _, text| {
+        for piece in pieces(text) {
+            if let Piece::Placeholder(_, Ok(parsed)) = piece
+                && parsed.name == Name::Due
+                && parsed.counts_business_days()
+            {
+                shifts.get_or_insert(parsed.shifts);
+            }
+        }
+    });
+    timezone_or_utc(definition)
+        .write(due_ms, &shifts?, Some(calendar), None)
+        .ok()
+}
+
 /// Whether the text has a valid placeholder. Other braces may be meant for another template engine.
 pub fn has_placeholder(text: &str) -> bool {
     text.contains("{{") && pieces(text).any(|piece| matches!(piece, Piece::Placeholder(_, Ok(_))))
 }
 
-/// The source texts of the callback's placeholders that have one of xcron's names.
+/// The source texts of the callback's placeholders that have one of xcron's names, and the escape `{{{{`.
 pub(crate) fn known_placeholders(callback: &Callback) -> BTreeSet<String> {
     let mut known = BTreeSet::new();
     for_each_placeholder(callback, |source| {
-        if has_known_name(source) {
+        if has_known_name(source) || source == ESCAPE {
             known.insert(source.to_owned());
         }
     });
     known
 }
 
-pub(crate) fn has_unknown(callback: &Callback) -> bool {
-    let mut has_unknown = false;
-    for_each_placeholder(callback, |source| has_unknown |= !has_known_name(source));
-    has_unknown
+/// The source texts of the callback's other placeholders.
+pub fn unknown_placeholders(callback: &Callback) -> BTreeSet<String> {
+    let mut unknown = BTreeSet::new();
+    for_each_placeholder(callback, |source| {
+        if !has_known_name(source) && source != ESCAPE {
+            unknown.insert(source.to_owned());
+        }
+    });
+    unknown
 }
 
-/// Visits the source text of each placeholder, valid or not.
+/// Visits the source text of each placeholder, valid or not, and of each escape.
 fn for_each_placeholder(callback: &Callback, mut visit: impl FnMut(&str)) {
     // Most callbacks have no braces, and need not be copied.
     let has_braces = callback.url.contains("{{")
@@ -150,8 +179,10 @@ fn for_each_placeholder(callback: &Callback, mut visit: impl FnMut(&str)) {
 
     for_each_text(callback, |_, _, text| {
         for piece in pieces(text) {
-            if let Piece::Placeholder(source, _) = piece {
-                visit(source);
+            match piece {
+                Piece::Placeholder(source, _) => visit(source),
+                Piece::Text("{{") => visit(ESCAPE),
+                Piece::Text(_) => {}
             }
         }
     });
@@ -238,34 +269,25 @@ fn check_texts(definition: &Definition, allows_unknown: bool) -> Result<(), Defi
         checker.check_text(field, escaping, text);
     });
 
-    match checker.first_error {
-        Some(error) => Err(error),
-        None => Ok(check_hours_differ(definition)?),
-    }
+    checker.first_error.map_or(Ok(()), Err)
 }
 
-/// Refuses a callback that names its hour only by the local time, in a zone whose clocks go back. Its receiver could not
-/// tell the repeated hour from the first one.
-fn check_hours_differ(definition: &Definition) -> Result<(), Invalid> {
-    let has_hours = definition.period.as_ref().is_some_and(|rule| rule.unit == Unit::Hour);
-    if !has_hours || !timezone_or_utc(definition).changes_regularly() {
-        return Ok(());
-    }
-
+/// Whether the task has hourly periods, and its callback names their times so that two hours get the same request.
+pub(crate) fn gives_two_hours_one_name(definition: &Definition) -> bool {
     let callback = &definition.callback;
-    let has_local_hour = uses(callback, |placeholder| {
-        placeholder.is_period_bound() && placeholder.has_directive("HIklRTXcr")
-    });
-    let has_unique_name = uses(callback, |placeholder| {
-        let has_offset = placeholder.format.is_none() || placeholder.has_directive("zZs");
-        placeholder.name == Name::Period || (placeholder.is_period_bound() && has_offset)
-    });
-
-    if has_local_hour && !has_unique_name {
-        let message = "`callback` would give two hours the same name when clocks go back: add %z to the format of period_start or period_end, or send {{period}} too";
-        return Err(Invalid::new(Fault::BadTemplate, message));
+    let has_hours = definition.period.as_ref().is_some_and(|rule| rule.unit == Unit::Hour);
+    if !has_hours || !callback.is_template() || !uses(callback, |placeholder| placeholder.format.is_some()) {
+        return false;
     }
-    Ok(())
+
+    let has = |letters| uses(callback, |placeholder| placeholder.has_directive(letters));
+    let has_unique_name = uses(callback, |placeholder| {
+        matches!(placeholder.name, Name::Period | Name::Run) || (placeholder.is_time() && placeholder.format.is_none())
+    });
+    let has_hour = has("HkRTXcr") || (has("Il") && has("pP"));
+    // When clocks go back, only the offset tells the repeated hour from the first one.
+    let tells_hours_apart = has_hour && (has("zZ") || !timezone_or_utc(definition).changes_regularly());
+    !has_unique_name && !has("s") && !tells_hours_apart
 }
 
 /// Checks the placeholders in the texts of one task's callback.
@@ -351,11 +373,7 @@ fn sample_values(definition: &Definition) -> Values<'static> {
 
 /// Checks that the task has the settings that the placeholder needs, and none that conflict with it.
 fn check_task_settings(placeholder: &Placeholder<'_>, definition: &Definition) -> Result<(), PlaceholderError> {
-    let has_business_days = placeholder
-        .shifts
-        .iter()
-        .any(|shift| matches!(shift, Shift::BusinessDays(_)));
-    if has_business_days && definition.bounds.calendar.is_none() {
+    if placeholder.counts_business_days() && definition.bounds.calendar.is_none() {
         return Err(PlaceholderError::NeedsCalendar);
     }
 

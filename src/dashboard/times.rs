@@ -167,7 +167,7 @@ impl Times {
 
     pub(crate) fn read(&self, text: &str) -> Result<Timestamp, &'static str> {
         Ok(match read_instant(text)? {
-            Written::Absolute(ms) => Timestamp::from_millis(ms),
+            Written::Absolute(ms) | Written::Offset(ms, _) => Timestamp::from_millis(ms),
             Written::Local(ms) => {
                 let clocks = self.in_zone(TimeZone::UTC).zoned(Timestamp::from_millis(ms)).datetime();
                 timestamp(

@@ -34,6 +34,12 @@ pub trait Clock: Debug + Send + Sync + 'static {
         None
     }
 
+    /// The wall time for what cannot be taken back, such as the end of a pause. It stands still while a jump of the clock
+    /// is not accepted.
+    fn last_trusted_ms(&self) -> u64 {
+        self.wall_ms()
+    }
+
     /// The wall time for what others check by their own clocks: signatures, tokens and certificates.
     fn real_ms(&self) -> u64 {
         self.frozen()

@@ -45,6 +45,10 @@ impl Clock for TrustedClock {
         self.best_ms()
     }
 
+    fn last_trusted_ms(&self) -> u64 {
+        Self::wall_ms(self).unwrap_or_else(|| self.highest_ms())
+    }
+
     fn monotonic(&self) -> Duration {
         self.0.clock.monotonic()
     }
@@ -112,8 +116,6 @@ struct Inner {
     clock: Arc<dyn Clock>,
     /// How long a large jump is held if nobody can confirm it.
     hold: Duration,
-    /// Whether there are other clocks to compare with.
-    has_peers: bool,
     state: Mutex<State>,
     /// Peers whose clocks are wrong: their offset from this clock is too large, and this clock is right.
     wrong: Mutex<BTreeSet<NodeId>>,
@@ -140,7 +142,7 @@ struct State {
     highest_ms: u64,
     /// The highest time that this node or its peers may have gone by. Unlike `highest_ms`, it is never lowered.
     reached_ms: i64,
-    /// The clock has jumped forward while the process was stopped. Tasks that are due by the last trusted time may fire.
+    /// The clock has jumped forward while the process was stopped.
     is_late_start: bool,
 }
 
@@ -220,7 +222,7 @@ impl TrustedClock {
         if is_far {
             tracing::warn!(
                 moved_ms = base_ms - kept_base_ms.unwrap_or(base_ms),
-                "the wall clock is far from this node's last trusted time: tasks that are due only by the new time \
+                "the wall clock is far from this node's last trusted time: all runs \
                  are held (see /readyz); if the clock is correct, run 'xcron clock accept'"
             );
         }
@@ -232,7 +234,6 @@ impl TrustedClock {
         Self(Arc::new(Inner {
             clock,
             hold,
-            has_peers,
             state: Mutex::new(State {
                 base_ms,
                 accepted_range_ms,
@@ -253,16 +254,10 @@ impl TrustedClock {
         }))
     }
 
-    /// The wall time, if it is trusted. A node without peers that was stopped for long gets the last time without doubt
-    /// until its clock is accepted. So tasks that were due by then fire.
+    /// The wall time, if it is trusted.
     pub fn wall_ms(&self) -> Option<u64> {
-        let (wall_ms, now, state) = self.read();
-        if state.distrust.is_none() {
-            return Some(wall_ms);
-        }
-        let is_free = state.is_late_start && !self.0.has_peers && state.is_held();
-        let undoubted_ms = state.accepted_range_ms.1.saturating_add(ms_of(now));
-        is_free.then(|| wall_ms.min(u64::try_from(undoubted_ms).unwrap_or(0)))
+        let (wall_ms, _, state) = self.read();
+        state.distrust.is_none().then_some(wall_ms)
     }
 
     /// The best known wall time, for work that cannot wait until the clock is trusted. After a jump it continues from
@@ -434,6 +429,9 @@ impl TrustedClock {
         if moved_ms.unsigned_abs() > JUMP_MS {
             if matches!(state.distrust, None | Some((_, Distrust::Unknown))) {
                 state.known_ms = state.base_ms;
+            } else if state.is_late_start {
+                // The time of a late start was never trusted, so it must not outlive its correction.
+                state.known_ms = base_ms;
             }
             state.base_ms = base_ms;
             state.distrust = Some((now, Distrust::Jumped));

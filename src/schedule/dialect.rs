@@ -216,6 +216,12 @@ fn spring_warning(text: &ExpressionText<'_>, language: Language) -> Option<Strin
 /// Finds the first item of a valid cron expression whose step exceeds the number of values in its field, such as `*/90`
 /// for the 60 minutes.
 fn item_with_oversized_step(expression: &str, dialect: Dialect) -> Option<&str> {
+    let (_, item) = items(expression, dialect).find(|(field, item)| field.has_long_step(item))?;
+    Some(item)
+}
+
+/// Each comma-separated item of a valid cron expression without a zone, with its field.
+pub(super) fn items(expression: &str, dialect: Dialect) -> impl Iterator<Item = (Field, &str)> {
     use Field::{DayOfMonth, DayOfWeek, Hour, Minute, Month, Second};
 
     // The wrapper `cron(...)` always means the AWS dialect.
@@ -235,7 +241,7 @@ fn item_with_oversized_step(expression: &str, dialect: Dialect) -> Option<&str> 
     fields
         .iter()
         .zip(texts)
-        .find_map(|(field, text)| text.split(',').find(|item| field.has_long_step(item)))
+        .flat_map(|(field, text)| text.split(',').map(|item| (*field, item)))
 }
 
 /// Whether a valid expression uses only Vixie cron syntax and the extensions that the original API (the routes under
@@ -284,7 +290,7 @@ impl Series {
             let time = read_instant(at).map_err(invalid)?;
             let clock = LocalClock::new(zone)?;
             let at_ms = match time {
-                Written::Absolute(at_ms) => at_ms,
+                Written::Absolute(at_ms) | Written::Offset(at_ms, _) => at_ms,
                 Written::Local(local_ms) => clock.instant_ms(local_ms),
             };
 

@@ -28,6 +28,28 @@ pub fn local_time(ms: u64, timezone: Option<&str>) -> String {
     }
 }
 
+/// A zone whose clocks are always `offset_minutes` ahead of UTC. `None` if that offset at `at_ms` may also be that of a
+/// zone whose clocks change, or is that of no zone.
+pub fn zone_of_offset(offset_minutes: i16, at_ms: u64) -> Option<String> {
+    let names = TimeZoneDatabase::bundled();
+    let mut clocks = Vec::new();
+    for name in names.available() {
+        let clock = LocalClock::new(name.as_str()).ok();
+        clocks.extend(
+            clock.filter(|clock| clock.0.offset((at_ms / 1_000).cast_signed()) == i64::from(offset_minutes) * 60),
+        );
+    }
+    if clocks.iter().any(LocalClock::changes_regularly) {
+        return None;
+    }
+
+    // A name such as Etc/GMT-8 stands for nothing but the offset.
+    let names = clocks.iter().map(LocalClock::name);
+    names
+        .min_by_key(|name| (!name.starts_with("Etc/"), *name))
+        .map(str::to_owned)
+}
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalClock(Zone);
 

@@ -2,7 +2,7 @@
 
 mod read;
 
-pub use read::{Written, read_date, read_duration, read_instant};
+pub use read::{Written, read_date, read_duration, read_instant, read_keeping_offset};
 
 use std::time::UNIX_EPOCH;
 

@@ -15,3 +15,13 @@ pub struct ResourceQuery {
     #[schemars(example = &"shop")]
     pub owner: Option<String>,
 }
+
+/// The parameter with which an import writes a calendar, a channel or an alert rule.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[non_exhaustive]
+pub struct ImportQuery {
+    /// Marks the copy of a stored resource, which may be what a new one may not, such as a calendar with holidays and
+    /// without `valid_until`.
+    #[schemars(example = true)]
+    pub imported: Option<bool>,
+}

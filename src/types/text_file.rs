@@ -120,6 +120,21 @@ impl Comments {
     }
 }
 
+/// A hint for the syntax error in `lines` if they have a space outside ASCII, which an editor shows like a plain one.
+pub fn special_space_hint(lines: &str) -> Option<String> {
+    let space = lines.chars().find(|c| c.is_whitespace() && !c.is_ascii())?;
+    let name = if space == '\u{a0}' { "no-break" } else { "special" };
+    Some(format!(
+        "; replace the {name} space U+{:04X} with a plain one",
+        u32::from(space)
+    ))
+}
+
+/// Like [`special_space_hint`], for the line of `text` that has the byte at `offset`.
+pub fn special_space_hint_at(text: &str, offset: usize) -> Option<String> {
+    special_space_hint(text.lines().nth(text.get(..offset)?.matches('\n').count())?)
+}
+
 /// Whether JSON, which begins with an ASCII character, is in UTF-16. Only for naming the cause of a refusal.
 pub fn is_utf16(json: &[u8]) -> bool {
     let has_zero_byte = json.iter().take(2).any(|byte| *byte == 0);

@@ -278,7 +278,7 @@ test("undoing a weekend change leaves no holidays, and keeps a colleague's", asy
   await weekday("FRI").uncheck();
   await day("2100-03-02").click();
   await advance("1m");
-  await api("PUT", "calendars/undo", { holidays: ["2100-03-01"] });
+  await api("PUT", "calendars/undo", { holidays: ["2100-03-01"], valid_until: "2199-12-31" });
 
   await press("Save changes");
   assert.match(await textOf("main"), /Nothing was saved/);

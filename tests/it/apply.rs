@@ -20,7 +20,7 @@ mod fixed_delay;
 
 const CLEARING: &str = "
 calendars:
-  - {name: cn, holidays: [2027-01-04]}
+  - {name: cn, holidays: [2027-01-04], valid_until: 2199-12-31}
 flows:
   - {name: bank, rate: 5/s}
 channels:

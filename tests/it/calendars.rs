@@ -36,7 +36,7 @@ async fn with_clearing(node: &Node) -> Client {
         &mut client,
         Method::PUT,
         "/v1/calendars/cn",
-        json!({"holidays": ["2100-01-01"]}),
+        json!({"valid_until": "2199-12-31", "holidays": ["2100-01-01"]}),
     )
     .await;
     let schedule = json!({"cron": "0 1 1 * *", "timezone": "Asia/Shanghai", "start_at": "2099-12-20", "calendar": {"name": "cn", "on_holiday": "next"}});
@@ -112,7 +112,7 @@ async fn no_run_follows_a_holiday_until_it_is_removed() {
             client,
             Method::PUT,
             "/v1/calendars/c",
-            json!({"weekend": [], "holidays": holidays}),
+            json!({"weekend": [], "valid_until": "2199-12-31", "holidays": holidays}),
         )
         .await;
         wall_ms()
@@ -183,7 +183,7 @@ async fn a_backfill_leaves_out_the_days_off() {
     let (place, sink) = (Place::new(), Sink::start().await);
     let node = start(&place).await;
     let mut client = node.client();
-    let calendar = json!({"holidays": ["2025-01-01"]});
+    let calendar = json!({"valid_until": "2199-12-31", "holidays": ["2025-01-01"]});
     call(&mut client, Method::PUT, "/v1/calendars/cn", calendar).await;
     let task = json!({
         "schedule": {"cron": "0 1 * * *", "calendar": {"name": "cn"}},

@@ -167,7 +167,6 @@ mod long {
     }
 }
 
-/// Days until the next due time of a task, by the machine's clock.
 #[tokio::test(flavor = "multi_thread")]
 async fn after_a_long_stop_only_the_latest_missed_run_is_sent() {
     let (place, sink) = (Place::new(), Sink::start().await);
@@ -194,12 +193,49 @@ async fn after_a_long_stop_only_the_latest_missed_run_is_sent() {
     let _node = clock.before(place.node()).listen(address).spawn();
     let mut client = Client::new(address);
     is_held(&mut client).await;
-    sink.wait_for("order", 1).await;
+    // A request would have a timestamp that its receiver may reject.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    assert_eq!(sink.count(), 0);
+
     assert_eq!(accept(&mut client).await, StatusCode::OK);
+    sink.wait_for("order", 1).await;
     let due_secs = sink.wait_for("prices", 1).await[0].due_ms / 1_000;
     assert!(due_secs > wall_secs() + 2 * DAY_SECS.unsigned_abs());
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_start_that_is_not_accepted_ends_no_pause() {
+    let (place, sink) = (Place::new(), Sink::start().await);
+    let Some(clock) = WrongClock::new(&place, "a_late_start_that_is_not_accepted_ends_no_pause") else {
+        return;
+    };
+    let node = clock.before(place.node()).start().await;
+    let address = node.address();
+    let run = |line: &str| crate::harness::command::ends(&format!("{line} --api {address}"), 0, "");
+    run("flow pause shop --until 10d");
+    run(&format!(
+        "task create --id held --after 1s --flow shop --to {}",
+        sink.url("/ok")
+    ));
+    assert!(node.terminate().await.status.success());
+
+    clock.set(40 * DAY_SECS);
+    let _node = clock.before(place.node()).listen(address).spawn();
+    is_held(&mut Client::new(address)).await;
+    tokio::time::sleep(Duration::from_secs(2)).await;
+
+    clock.set(0);
+    eventually("the corrected clock is trusted", async || {
+        let (code, ..) = crate::harness::command::xcron(&format!("check --ready --api {address}"), &[]);
+        (code == 0).then_some(())
+    })
+    .await;
+    run(&format!("task create --id free --after 1s --to {}", sink.url("/ok")));
+    sink.wait_for("free", 1).await;
+    assert!(sink.of("held").is_empty());
+}
+
+/// Days until the next due time of a task, by the machine's clock.
 async fn next_due_days(client: &mut Client, id: &str) -> i64 {
     let shown = client.show(id).await.done();
     let due: jiff::Timestamp = shown["next_due_at"]

@@ -13,6 +13,8 @@ use crate::harness::sink::Sink;
 use crate::test_clock::{client_of, start};
 
 mod mistakes;
+mod named_fields;
+mod past_runs;
 mod random_edits;
 mod resources;
 mod tasks;
@@ -20,6 +22,7 @@ mod tasks;
 mod long {
     mod bulk;
     pub mod every_state;
+    mod random_moves;
     mod revisions;
     mod run_body;
 }

@@ -271,7 +271,7 @@ async fn a_calendar_change_adds_runs_before_a_skipped_one_and_leaves_that_skippe
     setup
         .put(
             "calendars/c",
-            json!({"weekend": [], "holidays": ["2027-01-01", "2027-01-02"]}),
+            json!({"weekend": [], "valid_until": "2199-12-31", "holidays": ["2027-01-01", "2027-01-02"]}),
         )
         .await;
     setup
@@ -308,14 +308,17 @@ async fn an_import_does_not_repeat_a_run_whose_day_became_a_holiday_and_outranks
     )
     .await;
     old.advance("2h");
-    old.put("calendars/c", json!({"weekend": [], "holidays": ["2027-01-01"]}))
-        .await;
+    old.put(
+        "calendars/c",
+        json!({"weekend": [], "valid_until": "2199-12-31", "holidays": ["2027-01-01"]}),
+    )
+    .await;
     new.advance("2h");
     old.import_into(&new);
     // The check of due times runs at any moment. A change of the calendar computes the next run again at once.
     new.put(
         "calendars/c",
-        json!({"weekend": [], "holidays": ["2027-01-01", "2027-12-24"]}),
+        json!({"weekend": [], "valid_until": "2199-12-31", "holidays": ["2027-01-01", "2027-12-24"]}),
     )
     .await;
     new.advance("32d");

@@ -14,7 +14,12 @@ use crate::test_clock;
 mod intervals;
 mod local_intervals;
 mod placeholders;
+mod refusals;
 mod zones;
+
+mod long {
+    mod exports;
+}
 
 const URL: &str = "http://127.0.0.1:9/";
 

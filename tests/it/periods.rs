@@ -182,7 +182,12 @@ async fn a_monday_has_its_weekend_and_a_new_zone_leaves_no_gap() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_run_that_a_holiday_moves_back_waits_for_the_end_of_its_month() {
     let setup = Setup::new().await;
-    setup.put("calendars/c", json!({"holidays": ["2027-02-01"]})).await;
+    setup
+        .put(
+            "calendars/c",
+            json!({"valid_until": "2199-12-31", "holidays": ["2027-02-01"]}),
+        )
+        .await;
     setup.define("t", "/ok/", json!({"schedule": {"cron": "0 1 1 * *", "calendar": {"name": "c", "on_holiday": "previous"}}, "period": {"unit": "month"}})).await;
     setup.advance("30d");
     assert_eq!(setup.states("t").await, ["waiting", "succeeded"]);
@@ -298,7 +303,7 @@ async fn a_write_that_may_repeat_or_drop_a_date_recommends_period() {
     for line in [
         "task update t --on-holiday previous",
         "task touch t --after 1h",
-        "calendar set c --holiday 2027-01-01",
+        "calendar set c --holiday 2027-01-01 --valid-until 2199-12-31",
     ] {
         setup.types(line, 0, "With `period`");
     }

@@ -108,7 +108,7 @@ impl Keeper {
 
     async fn write(&mut self, holidays: Vec<i64>) -> bool {
         let dates = (-1..).zip(DATES).filter(|(day, _)| holidays.contains(day));
-        let body = json!({ "weekend": [], "holidays": dates.map(|(_, (date, _))| date).collect::<Vec<_>>() });
+        let body = json!({ "weekend": [], "valid_until": "2199-12-31", "holidays": dates.map(|(_, (date, _))| date).collect::<Vec<_>>() });
         let from_us = self.stage.now_us();
         let response = self
             .client

@@ -14,11 +14,13 @@ use crate::resource::{self, NO_LIMITS};
 use xcron_client::Client;
 use xcron_core::directory::resource::{RESOURCES, ResourceKind};
 use xcron_core::task::{HIDDEN, secret};
+use xcron_types::json::ScheduleTime;
 use xcron_types::tasks::Filter;
 use xcron_types::v1::{PauseRequest, StatusFilter, TaskInfo, TaskSpec, TaskStatus};
 
 /// Maximum number of tasks in a YAML export, because `xcron apply` reads the whole file into memory.
 const TASKS_MAX: usize = 100_000;
+const DAY_MS: u64 = 86_400_000;
 
 /// Writes the namespace's resources and pending tasks as a YAML file for `xcron apply`. With `owner`, only that owner's
 /// tasks are included. Fails if the file would lack something, unless `is_definitions_only` allows that.
@@ -170,6 +172,29 @@ async fn fetch_exportable_tasks(
 /// `--owner`.
 fn prepare_for_export(task: TaskInfo) -> TaskSpec {
     let mut definition = task.definition;
+    // In another cluster, the interval would count from the day of its `apply`.
+    let schedule = &mut definition.schedule;
+    if schedule.fixed_delay != Some(true) {
+        let created = ScheduleTime::from(task.created_at);
+        let entries = schedule
+            .any
+            .iter_mut()
+            .flatten()
+            .map(|entry| (entry.every, &mut entry.anchor));
+        for (every, anchor) in entries.chain([(schedule.every, &mut schedule.anchor)]) {
+            if every.is_some_and(|every| every.duration().is_none_or(|length| length.as_millis() >= DAY_MS)) {
+                anchor.get_or_insert(created);
+            }
+        }
+    }
+
+    let is_recurring = definition.schedule.at.is_none();
+    // A new task with unknown placeholders must say that they are text.
+    let has_braces = serde_json::to_string(&definition.callback).is_ok_and(|callback| callback.contains("{{"));
+    if has_braces && is_recurring {
+        definition.callback.template.get_or_insert(false);
+    }
+
     if let Some(pause) = task.paused {
         let mut request = PauseRequest::default();
         request.until = pause.until;

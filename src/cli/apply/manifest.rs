@@ -241,14 +241,7 @@ fn insert_unique(items: &mut BTreeMap<(Kind, String), Item>, item: Item) -> Resu
 fn special_space_hint(text: &str, line: usize) -> Option<String> {
     // `line` counts from 1, so these are the last two of the first `line` lines.
     let nearby_lines = text.lines().take(line).skip(line.saturating_sub(2));
-    let space = nearby_lines
-        .flat_map(str::chars)
-        .find(|c| c.is_whitespace() && !c.is_ascii())?;
-
-    let code_point = u32::from(space);
-    Some(format!(
-        "; replace the special space U+{code_point:04X} with a plain one"
-    ))
+    xcron_types::text_file::special_space_hint(&nearby_lines.collect::<String>())
 }
 
 /// Parses one file, and returns the entries of its top-level lists (`tasks`, `calendars` and so on), each with its

@@ -168,7 +168,15 @@ pub(super) async fn of_task(
     let new_schedule = new_schedule.map(|new| with_kept_interval(new, stored_schedule));
     let new_schedule = new_schedule.as_ref();
     let has_new_start = new_schedule.is_some_and(|new| counts_from_start(new, stored_schedule));
-    let new_origin = if has_new_start { None } else { created_at };
+    let decided_times = match old.zip(new) {
+        Some((old, new)) => fetch_decided_times(client, id, old, new).await,
+        None => Vec::new(),
+    };
+    let new_origin = if has_new_start {
+        None
+    } else {
+        decided_times.last().copied().or(created_at)
+    };
     let new_times = fetch_due_times(client, id, new_schedule, new_origin).await?;
     let (mut old_times, mut new_times) = match (old_times, new_times) {
         (Ok(old_times), Ok(new_times)) => (old_times, new_times),
@@ -179,6 +187,11 @@ pub(super) async fn of_task(
     // A preview has a limited length, so the lists can be compared only up to the earliest cutoff. A cutoff is
     // recognised by the list's length, so look for it before any due times are removed.
     let truncated_at = earliest_truncation(&old_times, &new_times);
+
+    if let Some(last) = decided_times.last() {
+        new_times.retain(|due| due > last);
+        new_times.splice(..0, decided_times);
+    }
 
     // A task with a `period` processes each period, such as a day, once. So remove the due times at which it would have
     // no period to process.
@@ -191,6 +204,21 @@ pub(super) async fn of_task(
 
     let zone = new_schedule.or(old_schedule).and_then(zone);
     Ok(compare(&old_times, &new_times, truncated_at, zone, now.as_millis()))
+}
+
+/// The first due times after an edit, as the node decides them. A preview cannot know that a moved run has taken place
+/// or keeps its old time, nor from when an interval continues. Empty if the preview must do.
+async fn fetch_decided_times(client: &Client, id: &str, old: &TaskInfo, new: &TaskSpec) -> Vec<Timestamp> {
+    let has_set_runs = |task: &TaskSpec| task.schedule.is_recurring() && task.period.is_none();
+    if old.paused.is_some() || !has_set_runs(&old.definition) || !has_set_runs(new) {
+        return Vec::new();
+    }
+
+    // The comparison of the definitions has reported any refusal of this write.
+    let next = dry_run_request(client, id, new)
+        .await
+        .map_or_default(|explained| explained.next);
+    next.into_iter().map(|run| run.at).collect()
 }
 
 /// Returns `new` as the node will store it: days that repeat a `stored` interval of hours keep their 24 hours.

@@ -152,7 +152,8 @@ impl FileConventions {
     fn label_if_untyped_row_is_ambiguous(&self, entry: &Entry) -> Option<String> {
         // A name that occurs only on weekends may mean "working Saturday", in any language.
         let name = plain_name(entry);
-        if !name.is_empty() && !entry.spans.is_empty() && !self.weekday_names.contains(&name) {
+        let is_holiday = self.weekday_names.contains(&name) || words::names_known_holiday(&name);
+        if !name.is_empty() && !entry.spans.is_empty() && !is_holiday {
             return Some(entry.names.join(" "));
         }
 

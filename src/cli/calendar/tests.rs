@@ -45,6 +45,13 @@ fn refusal(text: &str) -> String {
     parse(text.as_bytes(), None).expect_err("refused")
 }
 
+#[test]
+fn a_holiday_on_a_weekend_and_its_day_in_lieu_are_no_question() {
+    let list = "Date,Holiday\n2027-03-26,Good Friday\n2027-03-27,Easter Saturday\n2027-04-25,Anzac Day\n\
+                2027-05-01,Foundation Day\n2027-05-03,Foundation Day (in lieu)\n";
+    assert_eq!(days(list), "2027-03-26 2027-03-27 2027-04-25 2027-05-01 2027-05-03");
+}
+
 fn events(events: &[&str]) -> String {
     let event =
         |text: String, lines: &&str| text + "BEGIN:VEVENT\r\n" + &lines.replace('|', "\r\n") + "\r\nEND:VEVENT\r\n";

@@ -105,11 +105,15 @@ const DAY_TYPE_WORDS: [(DayType, &str); 4] = [
 pub(super) const NO_HOLIDAY: &str = "not a holiday";
 /// Space-separated annotations, such as "observed", that many holidays share. The import does not take them as a sign
 /// of a different kind of day.
-pub(super) const NEUTRAL: &str = "observed substituteday fullday";
+pub(super) const NEUTRAL: &str = "observed substituteday substitute inlieu dayinlieu additionalday fullday";
 /// Space-separated names of observances that phone calendars list beside public holidays, but on which hardly any bank
 /// closes. A row with such a name is not assumed to be a day off.
 const CUSTOMS: &str = "valentinesday halloween mothersday fathersday groundhogday aprilfoolsday taxday palmsunday ashwednesday muttertag \
     valentinstag aschermittwoch rosenmontag 母亲节 父亲节 情人节 元宵节 七夕 七夕节 教师节 植树节 立春 大寒 母の日 節分";
+/// Words in the names of public holidays, which no list would call a working weekend.
+const HOLIDAY_WORDS: &str = "easter christmas boxing newyear anzac australia waitangi canada independence labour labor \
+    birthday remembrance veterans juneteenth holysaturday whitsun pentecost ostern ostersonntag pfingst weihnacht neujahr \
+    tagderarbeit einheit allerheiligen reformation";
 const WORK_WORDS: &str = "workday working open makeup 补班 補班 上班 工作日 调休 出勤 営業";
 const DOUBT_WORDS: &str =
     "observance earlyclos closesearly closeearly halfday halfworking regional optional notapublicholiday 半天 半日";
@@ -220,6 +224,10 @@ pub(super) fn is_doubtful(name: &str, is_weekend: bool) -> bool {
         || parts(name).any(|part| is_in(CUSTOMS, part))
         || has_any(DOUBT_WORDS, name)
         || (is_weekend && has_any(WORK_WORDS, name))
+}
+
+pub(super) fn names_known_holiday(name: &str) -> bool {
+    has_any(HOLIDAY_WORDS, name) && !has_any(WORK_WORDS, name)
 }
 
 /// Whether a name has a time such as `1 p.m.`

@@ -121,6 +121,8 @@ impl Foreign {
         };
 
         let mut found = self.read(scheduler, file, &setting)?;
+        found.spell_out_meanings();
+        found.note_if_empty();
         let updates = match scheduler {
             Scheduler::Crontab => self.plan_crontab(api, &mut found, file, setting).await?,
             Scheduler::Dkron => Updates::new(),

@@ -6,7 +6,8 @@ use std::path::PathBuf;
 use serde::Serialize;
 use serde_json::{Map, Value};
 
-use xcron_schedule::Cron;
+use xcron_core::template::has_placeholder;
+use xcron_schedule::{Cron, without_mistakes};
 
 /// Due times that are shown of each job.
 pub(super) const SHOWN_DUES: usize = 2;
@@ -98,6 +99,30 @@ pub(super) struct ParsedJobs {
 }
 
 impl ParsedJobs {
+    /// States the meaning that each job has in its scheduler, where a node would take the job's text for a mistake.
+    pub(super) fn spell_out_meanings(&mut self) {
+        for job in &mut self.jobs {
+            let cron = without_mistakes(job.cron());
+            if cron != job.cron() {
+                let note = format!("its schedule is stored as {cron}, which has the same times");
+                self.notes.push((job.file_position.clone(), note));
+                job.task["schedule"]["cron"] = cron.into();
+            }
+
+            // The braces are meant for the command, as in `docker ps --format '{{.Names}}'`.
+            let callback = job.task["callback"].to_string();
+            if callback.contains("{{") && !has_placeholder(&callback) {
+                job.task["callback"]["template"] = false.into();
+            }
+        }
+    }
+
+    pub(super) fn note_if_empty(&mut self) {
+        if self.jobs.is_empty() && self.jobs_left == 0 {
+            self.note("the file", "it has no jobs");
+        }
+    }
+
     pub(super) fn leave(&mut self, place: &str, why: impl Into<String>) {
         self.not_imported.push((place.to_owned(), why.into()));
     }

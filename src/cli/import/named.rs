@@ -40,6 +40,12 @@ async fn create(client: &Client, named: &Named) -> anyhow::Result<Outcome> {
     if let Some(owner) = owner {
         put = put.param("owner", owner);
     }
+    // Nodes of the previous release do not know the parameter, so only a calendar that needs it gets it.
+    if let Ok(Edit::PutCalendar(_, days, _)) = (kind.put)(String::new(), definition)
+        && xcron_core::form::calendar::require_end(&days, None).is_err()
+    {
+        put = put.param("imported", true);
+    }
     let response = send(put).await?;
 
     // A namespace's first channel gets a fallback rule, but the export has the rules that are wanted.

@@ -85,6 +85,14 @@ pub(super) fn kept(stored: &RawJson, patch: &RawJson) -> Vec<String> {
     paths
 }
 
+/// Whether `json` is null, or has a null field that a merge patch would take for a removal.
+pub(super) fn has_null(json: &RawJson) -> bool {
+    match members(json) {
+        Some(JsonMembers(fields)) => fields.iter().any(|(_, value)| has_null(&RawJson::from(*value))),
+        None => json.as_str() == "null",
+    }
+}
+
 /// Builds the JSON merge patch that turns `stored` into `new`. For example, the patch from `{"a":1,"b":2}` to `{"a":3}`
 /// is `{"a":3,"b":null}`.
 ///

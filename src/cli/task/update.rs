@@ -11,12 +11,12 @@ use xcron_types::failures::OpenRuns;
 use xcron_types::json::{Patch, RawJson, is_default};
 use xcron_types::problem::Code;
 use xcron_types::text::escaped;
-use xcron_types::v1::{TaskInfo, TaskPatch, TaskRevision};
+use xcron_types::v1::{TaskInfo, TaskPatch, TaskRevision, TaskSpec};
 
 mod schedule;
 
 /// The help text of `--body` in `task update`.
-pub(super) const BODY_HELP: &str = "New JSON body; it is refused unless it names every stored field, where null removes one; @FILE \
+pub(super) const BODY_HELP: &str = "New JSON body; it is refused unless it names every stored field; @FILE \
     reads it from a file, and @- from standard input";
 /// The most old fields that the refusal of `--body` names.
 const FIELDS_SHOWN: usize = 10;
@@ -25,13 +25,13 @@ const FIELDS_SHOWN: usize = 10;
 pub(super) struct Update {
     /// Task id
     id: String,
-    /// JSON that replaces the whole body; it cannot add null fields. Exits with 4 if the task is updated concurrently
+    /// JSON that replaces the whole body. Exits with 4 if the task is updated concurrently
     #[arg(long, value_name = "JSON|@FILE", conflicts_with = "body")]
     replace_body: Option<String>,
     /// JSON that is merged into the body: fields that it does not mention are kept, and null removes a field
     #[arg(long, value_name = "JSON|@FILE", conflicts_with_all = ["body", "replace_body"])]
     merge_body: Option<String>,
-    /// Allow a new run of a timer that has been sent, and count its --after from now
+    /// Allow a new run of a timer that has been sent, and count its --after from now; count --times from zero
     #[arg(long)]
     restart: bool,
     /// Reset an option to its default; `any` lets --cron replace all entries of a combined schedule; can be repeated
@@ -66,9 +66,13 @@ impl Update {
         }
 
         let mut stored = None;
+        let mut written_back = None;
         if depends_on_stored_task(&patch) || replacement_body.is_some() {
             let task = api.auxiliary_client().tasks().get(id).await?;
-            complete_callback(&mut patch, &task, replacement_body.as_ref())?;
+            written_back = with_null_body(&patch, &task, replacement_body.as_ref(), self.restart)?;
+            if written_back.is_none() {
+                complete_callback(&mut patch, &task, replacement_body.as_ref())?;
+            }
             if let Patch::Set(new) = &mut patch.schedule {
                 schedule::adapt(new, &task.definition.schedule, &self.reset)?;
             }
@@ -83,6 +87,7 @@ impl Update {
             id,
             patch,
             stored,
+            written_back,
             open_runs: self.open_runs,
             note: self.note.as_deref(),
             is_restart: self.restart,
@@ -90,6 +95,40 @@ impl Update {
         };
         update.send(api, show).await.map_err(explain_if_finished)
     }
+}
+
+/// The `stored` task with its new body, if that has a null. A merge patch cannot set one, so the task is written back.
+fn with_null_body(
+    patch: &TaskPatch,
+    stored: &TaskInfo,
+    replacement_body: Option<&RawJson>,
+    is_restart: bool,
+) -> anyhow::Result<Option<TaskSpec>> {
+    let mut other_callback_changes = patch.callback.value().cloned().unwrap_or_default();
+    let typed_body = std::mem::take(&mut other_callback_changes.body);
+    let Some(body) = replacement_body
+        .or(typed_body.value())
+        .filter(|body| body::has_null(body))
+    else {
+        return Ok(None);
+    };
+
+    let mut other_changes = patch.clone();
+    other_changes.callback = Patch::Keep;
+    if !is_default(&other_changes) || !is_default(&other_callback_changes) || is_restart {
+        return Err(usage(
+            "a body with a null needs an update of its own: change the other options in another one",
+        ));
+    }
+    if let (Some(old), None) = (&stored.definition.callback.body, replacement_body) {
+        refuse_kept_fields(old, body)?;
+    }
+
+    let mut task = stored.definition.clone();
+    task.callback.body = Some(body.clone());
+    task.callback.body_text = None;
+    task.callback.body_base64 = None;
+    Ok(Some(task))
 }
 
 /// Rewords the refusal to update a finished task, whose usual advice is to update it.
@@ -108,6 +147,8 @@ struct PendingUpdate<'a> {
     patch: TaskPatch,
     /// The task to which the patch was adapted, if any. The update fails if that has changed since.
     stored: Option<TaskInfo>,
+    /// The whole definition that is sent instead of `patch`, if any.
+    written_back: Option<TaskSpec>,
     open_runs: Option<OpenRuns>,
     note: Option<&'a str>,
     is_restart: bool,
@@ -129,7 +170,10 @@ impl PendingUpdate<'_> {
     }
 
     fn request(&self, api: &Api) -> Request<TaskRevision> {
-        let mut request = api.sdk().tasks().update(self.id, &self.patch);
+        let mut request = match &self.written_back {
+            Some(task) => api.sdk().tasks().put(self.id, task),
+            None => api.sdk().tasks().update(self.id, &self.patch),
+        };
         if let Some(stored) = &self.stored {
             request = request.if_match(stored.revision);
         }

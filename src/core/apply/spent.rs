@@ -2,6 +2,7 @@
 //! times: those that were skipped or run early, and must not run again.
 
 use crate::apply::{Batch, View};
+use crate::op::tracking::TrackingOp;
 use crate::op::{Op, Reply};
 use crate::task::{FireKey, TaskState};
 use xcron_types::id::TaskKey;
@@ -41,6 +42,23 @@ impl<V: View> Batch<'_, V> {
             });
         }
         Ok(Reply::Changed)
+    }
+}
+
+/// Whether `op` can turn a due time that has come into a queued run, without an attempt.
+pub(super) fn may_queue_due_run(op: &Op<'_>) -> bool {
+    match op.bare() {
+        Op::Replace(_) | Op::ReplaceDelayed(..) | Op::ChangeSchedule(..) | Op::Resume(_) | Op::SkipNext(_) => true,
+        Op::Tracking(tracking) => matches!(**tracking, TrackingOp::Lose(_)),
+        _ => false,
+    }
+}
+
+/// Counts the former next due time towards `max_runs`, if it has just become a queued run.
+pub(super) fn count_queued_run(state: &mut TaskState, before: &ScheduleSnapshot) {
+    let former_next = before.next_due_ms.map(FireKey::scheduled);
+    if state.is_recurring() && state.live.iter().any(|live| Some(live.fire) == former_next) {
+        state.begun += 1;
     }
 }
 

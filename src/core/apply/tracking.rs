@@ -1,7 +1,7 @@
 //! Keeps [`crate::task::tracking`] (a task's record of resolved failures, workers on its jobs and used-up due times) up
 //! to date, by comparing a task before and after each operation.
 
-use crate::apply::spent::{ScheduleSnapshot, track_schedule};
+use crate::apply::spent::{ScheduleSnapshot, count_queued_run, may_queue_due_run, track_schedule};
 use crate::apply::write::{is_duplicate_request, remember_request};
 use crate::apply::{Batch, View};
 use crate::auxiliary::Freeze;
@@ -280,6 +280,7 @@ impl<V: View> Batch<'_, V> {
             self.update_retired_ledger(before.key, op, before.outcome_count)?;
         }
 
+        let counts_queued_run = may_queue_due_run(op) && self.follows(ApplyRule::FiveRules)?;
         let Some(state) = self.state_mut(before.key) else {
             return Ok(());
         };
@@ -288,6 +289,9 @@ impl<V: View> Batch<'_, V> {
         }
         let has_ledger = state.ledger.is_some();
 
+        if counts_queued_run && !has_ledger {
+            count_queued_run(state, &before.schedule);
+        }
         track_schedule(state, op, &before.schedule);
         track_jobs(state, op, before);
 

@@ -3,14 +3,26 @@
 //! A backfill runs a due time only on evidence that its work is undone. A due time without any record may have run
 //! before the history begins, under an earlier schedule, or in the cluster from which the task was imported.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::reason::Reason;
 use crate::task::{Definition, Delivery, FireKey, OpenFailure, Outcome, Task, TaskState, Verdict};
-use crate::template::uses_last_success;
+use crate::template::{business_time, uses_last_success};
 use xcron_types::failures::OmissionCause;
 use xcron_types::id::FireId;
 use xcron_types::limits::HISTORY_PAGE_OUTCOMES;
+
+/// The time at which a calendar has its newest version.
+const NEWEST_CALENDAR: u64 = u64::MAX;
+
+/// The later of two neighbours among the sorted `dues_ms` whose callbacks would name the same business day.
+pub fn repeated_business_day(definition: &Definition, dues_ms: &[u64]) -> Option<u64> {
+    let time = |due_ms| business_time(definition, due_ms, NEWEST_CALENDAR);
+    let mut pairs = dues_ms.array_windows();
+    let [_, later_ms] =
+        pairs.find(|&&[first_ms, later_ms]| time(first_ms).is_some_and(|first| Some(first) == time(later_ms)))?;
+    Some(*later_ms)
+}
 
 /// The settings of a task that decide whether a bulk retry includes its failures.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -90,7 +102,34 @@ impl PastRuns<'_> {
             None if due_ms <= self.task.created_ms && knows_every_backfill => BackfillStep::Run,
             None => BackfillStep::LeaveInDoubt,
         };
-        dues_ms.iter().map(step).collect()
+        let mut steps: Vec<BackfillStep> = dues_ms.iter().map(step).collect();
+
+        // After a change of the calendar, two due times can compute the same business day, such as with `due-1bd`.
+        let mut due_of_business_time = self.business_times_of_sent_runs();
+        for (&due_ms, step) in dues_ms.iter().zip(&mut steps) {
+            if *step == BackfillStep::Run
+                && let Some(time) = business_time(&self.task.definition, due_ms, NEWEST_CALENDAR)
+                && *due_of_business_time.entry(time).or_insert(due_ms) != due_ms
+            {
+                *step = BackfillStep::LeaveDone;
+            }
+        }
+        steps
+    }
+
+    /// The due time of each run that was sent or is unfinished, by the business time that its callback names.
+    fn business_times_of_sent_runs(&self) -> BTreeMap<String, u64> {
+        let sent = self.history.iter().filter(|outcome| outcome.attempts > 0);
+        let ended = sent.map(|outcome| (outcome.fire, outcome.at_ms));
+        let unfinished = self.state.live.iter().map(|live| (live.fire, NEWEST_CALENDAR));
+
+        let mut times = BTreeMap::new();
+        for (fire, at_ms) in ended.chain(unfinished).filter(|(fire, _)| is_for_due_time(*fire)) {
+            let calendar_ms = if fire.is_backfill() { at_ms } else { fire.due_ms };
+            let time = business_time(&self.task.definition, fire.due_ms, calendar_ms);
+            times.extend(time.map(|time| (time, fire.due_ms)));
+        }
+        times
     }
 
     /// `None` means that the task has no record of `due_ms`.

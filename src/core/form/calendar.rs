@@ -48,6 +48,20 @@ pub fn read(given: &CalendarDefinition) -> Result<BusinessDays, Invalid> {
     Ok(days)
 }
 
+/// Refuses holidays without an end, unless the `stored` calendar lacks one too. After its last holiday, such a calendar
+/// would take every later holiday for a business day.
+pub fn require_end(new: &BusinessDays, stored: Option<&BusinessDays>) -> Result<(), Invalid> {
+    let lacks_end = |days: &BusinessDays| days.valid_until.is_none() && !days.holidays.is_empty();
+    match new.holidays.last() {
+        Some(last) if lacks_end(new) && !stored.is_some_and(lacks_end) => Err(malformed(format!(
+            "`valid_until` is required with `holidays`: set it (--valid-until) to the last date whose holidays you have \
+             listed, such as {}. Later runs then wait until you extend the calendar",
+            last.date().0.last_of_year()
+        ))),
+        _ => Ok(()),
+    }
+}
+
 /// Converts full or three-letter names of weekdays to a set of bits, in which bit 0 is Sunday.
 fn weekday_bits(names: &[String]) -> Result<u8, Invalid> {
     let mut bits = 0;

@@ -1,13 +1,14 @@
 //! Applies the defaults that depend on the stored task: an interval counts from its start, and a recurring task's
-//! placeholders are replaced.
+//! placeholders are replaced. Also refuses the [`mistakes`] that the stored task does not have already.
 //!
 //! The result is stored as if the client had stated `anchor` or `template`. A stored task without them counts from its
 //! creation, or sends its placeholders as text, and a request that repeats it must leave it so. `read.rs` therefore
 //! reads only what a request states, and whoever has the stored task completes it here: the accepting node, or the
 //! leader for a patch. The accepting node reads the task only if [`Defaults::of`] finds something to decide.
 
-use crate::form::interval;
+use crate::form::interval::{self, TypedStart};
 use crate::form::json::{is_written_back, value_at};
+use crate::form::mistakes;
 use crate::task::{Bounds, Definition, MisfirePolicy, Schedule};
 use crate::template;
 use xcron_schedule::{Seed, Series};
@@ -17,20 +18,13 @@ use xcron_types::json::{Duration, Fault, Interval, Invalid};
 /// What remains to be decided about a definition that a request has stated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Defaults {
-    placeholders: Placeholders,
+    /// The value of `callback.template`, if the request states it.
+    template: Option<bool>,
     states_misfire_policy: bool,
+    start: TypedStart,
     /// The request writes a task back with whole days in milliseconds, as an SDK does that knows only durations.
     has_days_in_ms: bool,
     now_ms: u64,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Placeholders {
-    Decided,
-    /// The callback has placeholders, and the request omits `template`.
-    Unstated,
-    /// The request sets `template` to true, and has an unknown placeholder, which is probably a typo.
-    Unknown,
 }
 
 impl Defaults {
@@ -43,13 +37,9 @@ impl Defaults {
 
         let request = String::from_utf8_lossy(request);
         let states = |path| value_at(&request, path).is_some_and(|value| value != "null");
-        let placeholders = if has_literal_placeholders(definition) && !states("callback.template") {
-            Placeholders::Unstated
-        } else if definition.callback.is_template() && template::has_unknown(&definition.callback) {
-            Placeholders::Unknown
-        } else {
-            Placeholders::Decided
-        };
+        let template = states("callback.template").then(|| definition.callback.is_template());
+        let has_open_placeholders = (template.is_none() && has_literal_placeholders(definition))
+            || (template != Some(false) && mistakes::check_placeholders(definition, None).is_err());
 
         let bounds = &definition.bounds;
         let has_open_interval = definition.schedule.entries().iter().any(|entry| {
@@ -65,14 +55,17 @@ impl Defaults {
             && value_at(&request, "schedule.every").is_some_and(|every| every.ends_with("ms\""))
             && is_written_back(&request);
 
-        let needs_stored_schedule = has_open_interval || has_days_in_ms || definition.schedule.has_local_interval();
-        let is_complete = placeholders == Placeholders::Decided && !needs_stored_schedule;
+        let needs_stored_schedule = has_open_interval
+            || definition.schedule.entries().iter().any(interval::counts_days)
+            || mistakes::check_cron(definition, None).is_err();
+        let is_complete = !has_open_placeholders && !needs_stored_schedule;
         if is_complete || states("progress") {
             return None;
         }
         Some(Self {
-            placeholders,
+            template,
             states_misfire_policy: states("misfire.policy"),
+            start: TypedStart::of(&request),
             has_days_in_ms,
             now_ms,
         })
@@ -86,18 +79,26 @@ impl Defaults {
                 interval::keep_calendar_days(new, stored);
             }
         }
+        interval::take_start(new, stored, self.start, self.now_ms)?;
         complete_intervals(new, stored, self.now_ms)?;
+        mistakes::check_cron(new, stored)?;
         self.apply_to_callback(new, stored)
     }
 
     /// Like [`Self::apply`], but leaves the schedule as it is.
     pub fn apply_to_callback(self, new: &mut Definition, stored: Option<&Definition>) -> Result<(), Invalid> {
-        match self.placeholders {
-            Placeholders::Decided => Ok(()),
-            Placeholders::Unstated if stored.is_some_and(|stored| sends_as_text(stored, new)) => Ok(()),
-            Placeholders::Unstated => turn_on_placeholders(new, self.states_misfire_policy),
-            Placeholders::Unknown => refuse_unknown_placeholders(new, stored),
+        let stays_text = stored.is_some_and(|stored| sends_as_text(stored, new));
+        if self.template == Some(false) || (self.template.is_none() && stays_text) {
+            return Ok(());
         }
+
+        if has_literal_placeholders(new) {
+            turn_on_placeholders(new)?;
+            if !self.states_misfire_policy {
+                new.misfire.policy = new.default_misfire_policy();
+            }
+        }
+        mistakes::check_placeholders(new, stored)
     }
 }
 
@@ -113,19 +114,31 @@ pub(super) fn complete_patched(
     if !names("schedule.every") || names("schedule.timezone") {
         interval::keep_exact_days(new, stored);
     }
-    complete_intervals(new, Some(stored), now_ms)?;
-
-    let states_policy = stored.misfire.policy != MisfirePolicy::Latest
-        || value_at(patch, "misfire.policy").is_some_and(|policy| policy != "null");
-    match value_at(patch, "callback.template") {
-        Some("true") => refuse_unknown_placeholders(new, Some(stored)),
-        Some("null") if has_literal_placeholders(new) => turn_on_placeholders(new, states_policy),
-        // A stored task with literal placeholders has `template: false`, which a patch keeps.
-        None if has_literal_placeholders(new) && !has_literal_placeholders(stored) => {
-            turn_on_placeholders(new, states_policy)
-        }
-        _ => Ok(()),
+    if names("schedule") {
+        let start = TypedStart::of(patch);
+        interval::take_start(new, Some(stored), start, now_ms)?;
     }
+    complete_intervals(new, Some(stored), now_ms)?;
+    mistakes::check_cron(new, Some(stored))?;
+
+    let sends_text = match value_at(patch, "callback.template") {
+        Some(stated) => stated == "false",
+        // A stored task with literal placeholders has `template: false`, which a patch keeps.
+        None => has_literal_placeholders(stored),
+    };
+    if sends_text {
+        return Ok(());
+    }
+    if has_literal_placeholders(new) {
+        turn_on_placeholders(new)?;
+    }
+
+    // A callback that begins to name its date makes every due time count, as it does at a create.
+    let states_policy = value_at(patch, "misfire.policy").is_some_and(|policy| policy != "null");
+    if !states_policy && new.misfire.policy == MisfirePolicy::Latest && !stored.names_its_date() {
+        new.misfire.policy = new.default_misfire_policy();
+    }
+    mistakes::check_placeholders(new, Some(stored))
 }
 
 /// Whether the task sends placeholders as text that the default would replace. It is then shown with `template: false`.
@@ -143,26 +156,9 @@ fn sends_as_text(stored: &Definition, new: &Definition) -> bool {
         && template::known_placeholders(&new.callback).is_subset(&template::known_placeholders(&stored.callback))
 }
 
-fn turn_on_placeholders(definition: &mut Definition, states_misfire_policy: bool) -> Result<(), Invalid> {
+fn turn_on_placeholders(definition: &mut Definition) -> Result<(), Invalid> {
     definition.callback.handling.get_or_insert_default().is_template = true;
-    // The callback may name its date now.
-    if !states_misfire_policy {
-        definition.misfire.policy = definition.default_misfire_policy();
-    }
-
-    template::check(definition).map_err(|mut invalid| {
-        invalid.message += ". To send it as text, set `callback.template` to false (--template=false)";
-        invalid
-    })
-}
-
-/// A stored task may have unknown placeholders beside `template: true`, and must be accepted when it is written back.
-fn refuse_unknown_placeholders(new: &Definition, stored: Option<&Definition>) -> Result<(), Invalid> {
-    let callback = stored.map(|stored| &stored.callback);
-    if callback.is_some_and(|callback| callback.is_template() && template::has_unknown(callback)) {
-        return Ok(());
-    }
-    template::check_strictly(new)
+    template::check(definition).map_err(mistakes::with_advice_to_send_text)
 }
 
 /// Anchors the intervals of `new` at its start, and refuses one that would run before its anchor. Those that the

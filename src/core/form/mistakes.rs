@@ -1,9 +1,10 @@
-//! Refuses a callback that is well formed, but would certainly send something else than its author means.
+//! Refuses a callback or a schedule that is well formed, but would certainly do something else than its author means.
 //!
-//! A stored task may keep such a callback, because its receiver may have come to rely on it.
+//! A stored task may keep such a mistake, because its receiver may have come to rely on it.
 
-use crate::task::{BodyForm, Callback};
-use crate::template::{YearMixUp, has_year_mix_up};
+use crate::task::{BodyForm, Callback, Definition, Exclusion};
+use crate::template::{self, YearMixUp, gives_two_hours_one_name, has_year_mix_up, unknown_placeholders};
+use xcron_schedule::{CronMistake, cron_mistake};
 use xcron_types::json::{Fault, Invalid, malformed};
 
 const CALENDAR_YEAR_WITH_ISO_WEEK: YearMixUp = YearMixUp {
@@ -78,6 +79,61 @@ pub fn check(callback: &Callback, stored: Option<&Callback>) -> Result<(), Inval
         }
     }
     Ok(())
+}
+
+/// Fails if a recurring task, whose author has not turned `template` off, has a mistake in its placeholders that the
+/// `stored` task lacks.
+pub(super) fn check_placeholders(new: &Definition, stored: Option<&Definition>) -> Result<(), Invalid> {
+    let has_placeholders = |task: &Definition| task.schedule.is_periodic() && task.callback.batch_max().is_none();
+    if !has_placeholders(new) {
+        return Ok(());
+    }
+    let stored = stored.filter(|stored| has_placeholders(stored));
+
+    let kept = stored.map_or_default(|stored| unknown_placeholders(&stored.callback));
+    if !unknown_placeholders(&new.callback).is_subset(&kept) {
+        template::check_strictly(new).map_err(with_advice_to_send_text)?;
+    }
+
+    if gives_two_hours_one_name(new) && !stored.is_some_and(gives_two_hours_one_name) {
+        let message = "`callback` would give two hours the same name: send {{period}} too, or give a format the hour (%H), \
+                       and where clocks go back, the offset (%z)";
+        return Err(Invalid::new(Fault::BadTemplate, message));
+    }
+    Ok(())
+}
+
+pub(super) fn with_advice_to_send_text(mut invalid: Invalid) -> Invalid {
+    invalid.message += ". To send it as text, set `callback.template` to false (--template=false)";
+    invalid
+}
+
+/// Fails if a cron expression of `new` has a mistake that the `stored` task lacks.
+pub(super) fn check_cron(new: &Definition, stored: Option<&Definition>) -> Result<(), Invalid> {
+    let kept = stored.map_or_default(cron_mistakes);
+    match cron_mistakes(new).into_iter().find(|mistake| !kept.contains(mistake)) {
+        Some(mistake) => Err(Invalid::new(Fault::BadSchedule, format!("`schedule.cron`: {mistake}"))),
+        None => Ok(()),
+    }
+}
+
+fn cron_mistakes(definition: &Definition) -> Vec<CronMistake> {
+    let excluded = definition
+        .bounds
+        .exclude
+        .iter()
+        .filter_map(|exclusion| match exclusion {
+            Exclusion::Cron { expression, .. } => Some(expression.as_str()),
+            Exclusion::Span { .. } => None,
+        });
+    let expressions = definition
+        .schedule
+        .lines()
+        .map(|(expression, _)| expression)
+        .chain(excluded);
+    expressions
+        .filter_map(|expression| cron_mistake(expression, definition.bounds.dialect))
+        .collect()
 }
 
 #[cfg(test)]

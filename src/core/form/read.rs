@@ -170,6 +170,16 @@ pub fn patched(old: &Definition, patch: &str, now_ms: u64) -> Result<(Definition
     if old.retry.is_some_and(|policy| retry::is_switched(&policy, patch)) {
         form.retry = None;
     }
+    if old.retry.is_none() {
+        form.retry = retry::base_for_patch_of_default(old, patch)?;
+    }
+    // With a fixed delay, no due time can be missed, so the policy that the callback has implied no longer applies.
+    if json::value_at(patch, "schedule.fixed_delay") == Some("true")
+        && old.misfire.policy == old.default_misfire_policy()
+        && let Some(misfire) = &mut form.misfire
+    {
+        misfire.policy = None;
+    }
 
     if has_schedule {
         form.schedule = schedule_patch::base_for(form.schedule, patch);

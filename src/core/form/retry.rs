@@ -2,7 +2,8 @@
 
 use crate::form::json::value_at;
 use crate::form::range::{duration_within, integer_within};
-use crate::retry::{AGE_MS_MAX, ATTEMPTS_MAX, DELAY_MS_MAX, RetryPolicy};
+use crate::retry::{AGE_MS_MAX, ATTEMPTS_MAX, DELAY_MS_MAX, RetryPlan, RetryPolicy};
+use crate::task::Definition;
 use xcron_types::instant::duration;
 use xcron_types::json::{Duration, Invalid, malformed, must_be};
 use xcron_types::v1::{Retry, RetryPreset, RetryRule};
@@ -174,6 +175,27 @@ pub(super) fn is_switched(stored: &RetryPolicy, patch: &str) -> bool {
     match value_at(patch, "retry.persistent") {
         Some(value) => (value == "true") != stored.is_persistent(),
         None => stored.is_persistent() && sets_max_attempts(patch),
+    }
+}
+
+/// The `retry` into which `patch` is merged if the `stored` task states none.
+///
+/// An object that names only delays or an age would otherwise select six attempts, in place of three days of them.
+pub(super) fn base_for_patch_of_default(stored: &Definition, patch: &str) -> Result<Option<RetryRule>, Invalid> {
+    let has_object = value_at(patch, "retry").is_some_and(|retry| retry.starts_with('{'));
+    let names_kind =
+        sets_max_attempts(patch) || value_at(patch, "retry.persistent").is_some_and(|value| value != "null");
+    let default = RetryPlan::of(stored, None);
+
+    if !has_object || names_kind || !default.is_persistent() {
+        Ok(None)
+    } else if default.is_unlimited() {
+        Ok(Some(show(RetryPolicy::PERSISTENT)))
+    } else {
+        Err(malformed(
+            "`retry` replaces the task's default retries as a whole: also set `retry.max_attempts`, or set \
+             `retry.persistent` to true if the handler is safe to repeat",
+        ))
     }
 }
 

@@ -178,15 +178,11 @@ fn read_conditions(given: AlertConditions) -> Result<Conditions, Invalid> {
         ));
     }
 
-    // By default, a rule reports overdue runs if it reports failures. Store `overdue` only if it overrides that.
-    let default_overdue = given.failed.is_some();
-    let overdue_override = given.overdue.filter(|overdue| *overdue != default_overdue);
-
     Ok(Conditions {
         failed_after: given.failed.map(failures_needed),
         skipped: given.skipped,
         lost: given.lost,
-        overdue: overdue_override,
+        overdue: given.overdue,
         late_ms: read_threshold_ms("when.late", given.late)?,
         running_longer_than_ms: read_threshold_ms("when.running_longer_than", given.running_longer_than)?,
         no_success_for_ms: read_threshold_ms("when.no_success_for", given.no_success_for)?,

@@ -224,7 +224,7 @@ fn clock(zone: &str, path: &str) -> Result<LocalClock, Invalid> {
 fn instant_ms(given: Option<ScheduleTime>, path: &str, name: &str, zone: Option<&str>) -> Result<Option<u64>, Invalid> {
     match (given.map(|time| time.0), zone) {
         (None, _) => Ok(None),
-        (Some(Written::Absolute(at_ms)), _) => Ok(Some(at_ms)),
+        (Some(Written::Absolute(at_ms) | Written::Offset(at_ms, _)), _) => Ok(Some(at_ms)),
         (Some(Written::Local(local_ms)), Some(zone)) => Ok(Some(clock(zone, path)?.instant_ms(local_ms))),
         (Some(Written::Local(_)), None) => {
             let advice = "set `schedule.timezone`, or add an offset as in 2027-01-01T08:00:00+08:00";

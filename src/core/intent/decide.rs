@@ -487,10 +487,16 @@ pub fn passed(timetable: &Timetable, state: &TaskState, now_ms: u64) -> Option<P
     } else {
         missed.latest_ms.max(state.moved_from_ms)
     };
+    // The run from before the pause may be the last one that `max_runs` allows.
+    let next_ms = if expected_ms > pause.at_ms {
+        timetable.next_after(after_ms)
+    } else {
+        timetable.following(after_ms, state.begun + 1)
+    };
     Some(Passed {
         from_ms,
         count,
-        next_due_ms: skip_spent_due_times(timetable, state, timetable.next_after(after_ms)),
+        next_due_ms: skip_spent_due_times(timetable, state, next_ms),
     })
 }
 

@@ -136,8 +136,12 @@ impl<'t> Placeholder<'t> {
         Ok(Self { name, shifts, format })
     }
 
-    pub(super) fn is_period_bound(&self) -> bool {
-        matches!(self.name, Name::PeriodStart | Name::PeriodEnd)
+    pub(super) fn counts_business_days(&self) -> bool {
+        self.shifts.iter().any(|shift| matches!(shift, Shift::BusinessDays(_)))
+    }
+
+    pub(super) fn is_time(&self) -> bool {
+        !matches!(self.name, Name::Task | Name::Run | Name::Period)
     }
 
     /// Whether the format has a strftime directive with one of these `letters`.

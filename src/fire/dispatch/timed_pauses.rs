@@ -8,11 +8,12 @@ use xcron_cluster::raft::Group;
 use xcron_core::apply::View;
 use xcron_core::directory::Directory;
 use xcron_core::task::Task;
+use xcron_runtime::clock::Clock;
 
 impl Dispatcher {
     /// The time by which this node decides whether a pause has ended.
     pub(crate) fn now_ms(&self) -> u64 {
-        self.0.parts.trusted_clock.best_ms()
+        self.0.parts.trusted_clock.last_trusted_ms()
     }
 
     /// Records that the pauses, limits and hold of `directory` are now in effect.

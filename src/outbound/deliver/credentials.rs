@@ -200,7 +200,11 @@ impl Files<'_> {
                 .span()
                 .map_or(1, |span| text[..span.start].matches('\n').count() + 1),
             // Its full text shows the line, which may have a credential.
-            what: without_value(error.message()),
+            what: without_value(error.message())
+                + &(error
+                    .span()
+                    .and_then(|span| text_file::special_space_hint_at(&text, span.start)))
+                .unwrap_or_default(),
         })?;
         Ok(listed.target)
     }

@@ -205,14 +205,12 @@ fn a_start_with_a_clock_within_a_day_is_trusted_and_others_are_held() {
     }
     assert_eq!(at(START_MS, START_MS - 6 * 60_000).0.wall_ms(), None);
     let (trusted_clock, manual) = at(START_MS, START_MS + MONTH_MS);
-    assert_eq!(
-        trusted_clock.wall_ms(),
-        Some(START_MS + DAY_MS),
-        "tasks that were due by then fire"
-    );
     assert!(trusted_clock.hold().is_some());
     manual.pass(15 * 60_000, 15 * 60_000);
-    assert_eq!(trusted_clock.wall_ms(), Some(START_MS + DAY_MS + 900_000));
+    assert_eq!(
+        (trusted_clock.wall_ms(), trusted_clock.last_trusted_ms()),
+        (None, START_MS)
+    );
     ask_nobody(&trusted_clock);
     assert_eq!(trusted_clock.wall_ms(), Some(START_MS + MONTH_MS + 900_000));
 }

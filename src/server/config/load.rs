@@ -59,11 +59,12 @@ pub enum LoadError {
     #[error("{} is too large for a configuration file: the limit is {CONFIG_BYTES_MAX} bytes", path.display())]
     TooLarge { path: PathBuf },
     /// The file is not valid TOML, or it has an unknown key or a value of the wrong type.
-    #[error("{}: {}", path.display(), without_urls(&without_passwords(&error.to_string())))]
+    #[error("{}: {}{hint}", path.display(), without_urls(&without_passwords(&error.to_string())).trim_end())]
     Parse {
         path: PathBuf,
         /// Its text shows the line with a caret.
         error: Box<toml::de::Error>,
+        hint: String,
     },
     /// A flag or a variable has an invalid value. clap's message names it.
     #[error("{0}")]
@@ -230,8 +231,12 @@ fn read_file(path: &Path) -> Result<(Config, toml::Table), LoadError> {
         return Err(LoadError::TooLarge { path: path.to_owned() });
     }
     let text = text_file::decode(&bytes, Comments::Trailing).map_err(|error| read_error(error.into()))?;
-    let parse_error = |error| LoadError::Parse {
+    let parse_error = |error: toml::de::Error| LoadError::Parse {
         path: path.to_owned(),
+        hint: (error
+            .span()
+            .and_then(|span| text_file::special_space_hint_at(&text, span.start)))
+        .unwrap_or_default(),
         error: Box::new(error),
     };
     let table: toml::Table = toml::from_str(&text).map_err(parse_error)?;

@@ -395,3 +395,12 @@ fn a_number_that_seems_to_lack_its_unit_gets_one_warning() {
     ];
     assert_eq!(files.map(warnings), [1, 1, 0, 0]);
 }
+
+#[test]
+fn a_no_break_space_is_named() {
+    let file = tempfile::NamedTempFile::new().expect("a file");
+    std::fs::write(&file, "groups = 4\nlisten =\u{a0}\"127.0.0.1:8000\"\n").expect("room");
+
+    let error = super::load::check_file(file.path()).expect_err("no TOML");
+    assert!(error.to_string().contains("no-break space U+00A0"), "{error}");
+}

@@ -80,7 +80,6 @@ pub struct Offline {
     /// Opened at its first use, and only once: its own thread releases its lock some time after the last handle was dropped.
     /// Commands that only read the state do not need it.
     log: OnceCell<Wal>,
-    holds_firing: bool,
 }
 
 /// The content of a directory.
@@ -150,7 +149,6 @@ impl Offline {
             kv,
             header_keys: super::secret::header_keys(config)?,
             log: OnceCell::new(),
-            holds_firing: false,
         };
         Ok((offline, damage))
     }
@@ -187,11 +185,6 @@ impl Offline {
         self.identity.groups
     }
 
-    /// Makes the cluster of [`Self::become_sole_voter`] start with firing held.
-    pub fn hold_firing(&mut self) {
-        self.holds_firing = true;
-    }
-
     fn survey_in(&self, wal: &Wal) -> Result<Survey, NodeError> {
         let Identity {
             node, cluster, groups, ..
@@ -221,10 +214,9 @@ impl Offline {
         })?;
         self.data.keep_peers(Vec::new()).await?;
         recover::make_sole_voter(wal, &survey.held, survey.node).await?;
-        if self.holds_firing {
-            let hold = Edit::HoldFiring(Some(SystemClock::default().wall_ms()));
-            recover::edit_directory(wal, &survey.held, survey.node, hold).await?;
-        }
+        // A lost write may have been a delete or a pause, so a person decides when the runs go on.
+        let hold = Edit::HoldFiring(Some(SystemClock::default().wall_ms()));
+        recover::edit_directory(wal, &survey.held, survey.node, hold).await?;
         self.data.note_sound()?;
         Ok(fresh.cluster)
     }

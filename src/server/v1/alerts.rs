@@ -241,6 +241,9 @@ fn refuse_options_without_condition(when: Option<AlertConditions>) -> Result<(),
     Ok(())
 }
 
+/// The first release that stores `when.overdue` even if it equals its default.
+const STATED_OVERDUE_SINCE: u16 = 8;
+
 impl ApiResource for Rule {
     const NAME: &'static str = "The alert rule's name: 1 to 64 letters, digits and `._:-`.";
     const EXAMPLE: &'static str = "billing-failures";
@@ -266,6 +269,10 @@ impl ApiResource for Rule {
             refuse_options_without_condition(given.when)?;
         }
         let mut rule = Self::read(given, request.api.clock.wall_ms())?;
+        // A replica of the previous release would store the rule without this mark, and so differ from the others.
+        if rule.when.states_default_overdue() && request.api.cluster.release() < STATED_OVERDUE_SINCE {
+            rule.when.overdue = None;
+        }
 
         // Only a token for all namespaces may see details of the cluster's nodes. For other callers, refuse a rule that
         // asks for cluster alerts, and turn them off where they are only implied.

@@ -151,6 +151,11 @@ impl ApiResource for xcron_schedule::Calendar {
         &mut response.notes
     }
 
+    fn refuse_mistakes(&self, request: &ResourceRequest) -> Result<(), xcron_types::json::Invalid> {
+        let stored = request.stored_resource::<Self>().ok();
+        xcron_core::form::calendar::require_end(&self.days, stored.map(|stored| &stored.days))
+    }
+
     /// Adds to the response which runs would change if this calendar replaced the stored one.
     async fn add_dry_run_effects(
         &self,

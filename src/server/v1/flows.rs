@@ -209,7 +209,7 @@ static PAUSE: Operation = Operation {
     id: "pauseFlow",
     summary: "Pause a flow",
     description: "No new callbacks start; for a target, also those of named flows. Due runs wait until the \
-                  flow is resumed, or until `until`. Another pause replaces the end.",
+                  flow is resumed, or until `until`. A paused flow keeps the end and the note that the request omits.",
     scope: Some(Scope::Operate),
     problems: &[EDITS, &[Code::Past]],
     examples: &[r#"{"note":"receiver maintenance"}"#],
@@ -224,8 +224,7 @@ async fn pause(
     body: Option<Json<PauseFlow>>,
 ) -> Result<Json<Flow>, ApiError> {
     let PauseFlow { note, until } = body.map_or_default(|Json(body)| body);
-    let note = note.unwrap_or_default();
-    if note.chars().count() > NOTE_CHARS_MAX {
+    if note.as_ref().is_some_and(|note| note.chars().count() > NOTE_CHARS_MAX) {
         return Err(must_be("note", format!("at most {NOTE_CHARS_MAX} characters")).into());
     }
     let at_ms = api.clock.wall_ms();
@@ -233,8 +232,15 @@ async fn pause(
         check_end_of_pause(until, at_ms)?;
     }
 
-    let pause = flow::FlowPause { at_ms, note };
     let call = caller.call(known(&api)?, api, name);
+    let (directory, key) = (&call.directory, call.resource_key());
+    let until = until.or(directory.flow_pause_end_ms(&key, at_ms).map(Timestamp::from_millis));
+    let note = note.or_else(|| Some(directory.flow_pause(&key, at_ms)?.note));
+    let pause = flow::FlowPause {
+        at_ms,
+        note: note.unwrap_or_default(),
+    };
+
     let queries = (query, ResourceQuery::default());
     match until {
         Some(until) => edit(call, queries, |key| Edit::PauseFlowUntil(key, pause, until.as_millis())).await,

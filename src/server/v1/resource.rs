@@ -22,11 +22,11 @@ use xcron_types::alerts::Removed;
 use xcron_types::id::TaskId;
 use xcron_types::json::{Invalid, RawJson};
 use xcron_types::problem::Code;
-use xcron_types::resources::ResourceQuery;
+use xcron_types::resources::{ImportQuery, ResourceQuery};
 
 /// The type-specific behaviour of a [`Resource`], such as a calendar or a channel, in the generic list, get, put and
 /// delete routes.
-pub(super) trait ApiResource: Resource<Definition: JsonSchema + Send> + Send + Sync {
+pub(super) trait ApiResource: Resource<Definition: JsonSchema + Clone + Send> + Send + Sync {
     const NAME: &'static str;
     const EXAMPLE: &'static str;
     const NOT_FOUND: Code;
@@ -46,6 +46,11 @@ pub(super) trait ApiResource: Resource<Definition: JsonSchema + Send> + Send + S
     /// Validates the definition in a request, and converts it to the stored form.
     fn from_definition(request: &ResourceRequest, given: Self::Definition) -> Result<Self, Invalid> {
         Self::read(given, request.api.clock.wall_ms())
+    }
+
+    /// Refuses a valid resource that its author cannot mean. An import skips this, because it restores what was stored.
+    fn refuse_mistakes(&self, _request: &ResourceRequest) -> Result<(), Invalid> {
+        Ok(())
     }
 
     /// Adds the effects that the write would have to the response of a dry run.
@@ -178,9 +183,13 @@ async fn put<R: ApiResource>(
     caller: ResourceCaller,
     Path(Name(name, _)): Path<Name<R>>,
     QueryFirst(query): QueryFirst<ResourceQuery>,
+    QueryFirst(import): QueryFirst<ImportQuery>,
     Json(definition): Json<R::Definition>,
 ) -> WriteResult<R> {
     let request = ResourceRequest::for_write(api, caller, name).await?;
+    if import.imported != Some(true) {
+        R::from_definition(&request, definition.clone())?.refuse_mistakes(&request)?;
+    }
     store::<R>(request, &query, definition).await
 }
 

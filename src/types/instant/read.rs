@@ -38,12 +38,14 @@ pub enum Written {
     Absolute(u64),
     /// A wall-clock time without an offset. The caller must supply the time zone.
     Local(u64),
+    /// A time in UTC, with the minutes by which its text was ahead of UTC. Only [`read_keeping_offset`] returns it.
+    Offset(u64, i16),
 }
 
 impl Written {
     pub fn absolute_ms(self) -> Result<u64, &'static str> {
         match self {
-            Self::Absolute(ms) => Ok(ms),
+            Self::Absolute(ms) | Self::Offset(ms, _) => Ok(ms),
             Self::Local(_) => Err(NO_OFFSET),
         }
     }
@@ -55,6 +57,14 @@ impl Written {
 /// The result is in milliseconds since 1970, and says whether the time was written as an absolute one, or as a local
 /// one that still needs a time zone.
 pub fn read_instant(text: &str) -> Result<Written, &'static str> {
+    match read_keeping_offset(text)? {
+        Written::Offset(ms, _) => Ok(Written::Absolute(ms)),
+        written => Ok(written),
+    }
+}
+
+/// Like [`read_instant`], but keeps an offset other than that of UTC, which hints at the writer's time zone.
+pub fn read_keeping_offset(text: &str) -> Result<Written, &'static str> {
     // Convert full-width digits and Unicode spaces, which input methods insert, to ASCII.
     let text = plain(text);
     let mut cursor = Cursor { rest: text.trim() };
@@ -76,7 +86,8 @@ pub fn read_instant(text: &str) -> Result<Written, &'static str> {
     }
 
     match offset_minutes {
-        Some(_) => Ok(Written::Absolute(ms)),
+        Some(0) => Ok(Written::Absolute(ms)),
+        Some(minutes) => Ok(Written::Offset(ms, i16::try_from(minutes).map_err(|_| NOT_AN_INSTANT)?)),
         None => Ok(Written::Local(ms)),
     }
 }

@@ -116,8 +116,15 @@ impl JsonSchema for Timestamp {
 }
 
 /// A time in a schedule. In a request it may be local time, which the schedule's `timezone` resolves. Responses have UTC.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Eq)]
 pub struct ScheduleTime(pub Written);
+
+/// An instant is the same with any offset.
+impl PartialEq for ScheduleTime {
+    fn eq(&self, other: &Self) -> bool {
+        self.0 == other.0 || self.timestamp().is_some_and(|own| Some(own) == other.timestamp())
+    }
+}
 
 impl ScheduleTime {
     /// Returns the absolute time, or `None` for a local time, which still needs a time zone.
@@ -137,6 +144,15 @@ impl fmt::Display for ScheduleTime {
         match self.0 {
             Written::Absolute(ms) => Timestamp(ms).fmt(f),
             Written::Local(ms) => f.pad(instant::rfc3339_ms(ms).trim_end_matches('Z')),
+            Written::Offset(ms, minutes) => {
+                let local = Self(Written::Local(ms.saturating_add_signed(i64::from(minutes) * 60_000)));
+                let sign = if minutes < 0 { '-' } else { '+' };
+                f.pad(&format!(
+                    "{local}{sign}{:02}:{:02}",
+                    minutes.abs() / 60,
+                    minutes.abs() % 60
+                ))
+            }
         }
     }
 }
@@ -145,7 +161,7 @@ impl FromStr for ScheduleTime {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        instant::read_instant(text).map(Self)
+        instant::read_keeping_offset(text).map(Self)
     }
 }
 

@@ -12,7 +12,7 @@ use crate::v1::declare::setters;
 #[schemars(deny_unknown_fields)]
 #[non_exhaustive]
 pub struct PauseRequest {
-    /// When the task resumes automatically. By default it stays paused until it is resumed.
+    /// When the task resumes automatically. By default it stays paused until it is resumed, or until its current pause ends.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub until: Option<Timestamp>,
     /// The reason for the pause.

@@ -1,18 +1,19 @@
 //! Explains a syntax error in the worker's file without quoting a secret.
 
 use crate::config::SECRET_PREFIX;
+use xcron_types::text_file::special_space_hint;
 
 /// Returns a hint to append to the syntax error for a line of TOML that assigns `key`. The hint is empty unless the
 /// line has a common mistake.
-pub(super) fn syntax_hint(line: &str, key: Option<&str>) -> &'static str {
-    if line.contains('\u{a0}') {
-        "; the line has a no-break space (U+00A0)"
+pub(super) fn syntax_hint(line: &str, key: Option<&str>) -> String {
+    if let Some(hint) = special_space_hint(line) {
+        hint
     } else if line.starts_with("```") {
-        "; remove the Markdown fence"
+        "; remove the Markdown fence".to_owned()
     } else if key == Some("command") {
-        r#"; write command = ["program", "argument"], or shell = "a line for the shell""#
+        r#"; write command = ["program", "argument"], or shell = "a line for the shell""#.to_owned()
     } else {
-        ""
+        String::new()
     }
 }
 

@@ -158,7 +158,7 @@ async fn a_body_that_would_keep_old_fields_must_be_merged_on_purpose() {
     assert!(xcron.json("a").contains(r#""body":{"day":1,"to":{"x":9,"y":2}}"#));
 
     xcron.ok(r#"task update a --body {"day":2,"to":null}"#);
-    assert!(xcron.json("a").contains(r#""body":{"day":2}"#));
+    assert!(xcron.json("a").contains(r#""body":{"day":2,"to":null}"#));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -246,7 +246,7 @@ async fn a_calendar_import_prints_the_dates_that_it_adds_and_removes() {
     let xcron = Fixture::start().await;
     let file = xcron.place.path("holidays.csv");
     std::fs::write(&file, "2100-05-03,May Day").expect("writable");
-    xcron.ok("calendar set c --holiday 2099-01-01,2-Jan-2099");
+    xcron.ok("calendar set c --holiday 2099-01-01,2-Jan-2099 --valid-until 2199-12-31");
     let output = xcron.ok(&format!("calendar import c {} --replace", file.display()));
     assert!(
         output.starts_with("+ 2100-05-03 holiday May Day\n- 2099-01-01\n- 2099-01-02\n"),

@@ -199,7 +199,12 @@ async fn an_apply_never_restarts_a_task_that_has_had_its_runs() {
         }
         let mut later = schedule.clone();
         later["cron"] = json!("0 10 * * *");
-        setup.apply("--owner shop", &later, body, 2, "would start it again");
+        let (code, text) = if body == "pay" {
+            (0, "no changes")
+        } else {
+            (2, "would start it again")
+        };
+        setup.apply("--owner shop", &later, body, code, text);
 
         setup.advance("4d");
         assert_eq!(setup.sink.count(), runs);

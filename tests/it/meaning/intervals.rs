@@ -65,3 +65,16 @@ async fn a_stored_interval_keeps_its_due_times() {
         assert_eq!(copy.task().await["next_due_at"], format!("{due}:00.000Z"), "{schedule}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plan_does_not_say_that_a_run_vanishes_if_it_keeps_its_old_time() {
+    let node = Node::start();
+    node.apply_in("UTC", &task(&json!({"cron": "0 9 20 * *"})));
+    node.must(&["clock", "advance", "--by", "9d"]);
+
+    let (code, plan) = node.apply_in("UTC", &task(&json!({"cron": "0 9 5 * *"})));
+    assert!(
+        code == 0 && plan.contains("2027-02-05") && !plan.contains("2027-01-20"),
+        "{plan}"
+    );
+}

@@ -5,8 +5,8 @@ use serde_json::{Value, json};
 
 use super::{Node, URL};
 
-const TEXT: &str = "{{task}} {{user}} {{due-date}}";
-const REPLACED: &str = "t {{user}} {{due-date}}";
+const TEXT: &str = "{{task}} {{{{user}}";
+const REPLACED: &str = "t {{user}}";
 
 fn task(text: &str) -> Value {
     json!({"id": "t", "schedule": {"every": "1d"}, "callback": {"url": URL, "body": [text]}})
@@ -26,6 +26,13 @@ async fn known_placeholders_are_replaced_by_default() {
 
     node.repeat(&task(TEXT)).await;
     assert!(sends(&node.moved(), REPLACED).await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_escape_needs_no_placeholder_beside_it() {
+    let node = Node::start();
+    node.post(&task("a {{{{user}}")).await;
+    assert!(sends(&node, "a {{user}}").await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -71,12 +78,24 @@ async fn a_known_placeholder_that_cannot_work_is_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_stated_template_refuses_an_unknown_placeholder() {
-    let mut task = task(TEXT);
-    task["callback"]["template"] = json!(true);
+async fn an_unknown_placeholder_is_refused_beside_a_known_one() {
+    let (node, mut task) = (Node::start(), task("{{task}} {{due-date}}"));
+    for template in [Value::Null, json!(true)] {
+        task["callback"]["template"] = template;
+        let (_, problem) = node.post(&task).await;
+        assert_eq!(problem["code"], "bad_template", "{problem}");
+    }
+}
 
-    let (_, problem) = Node::start().post(&task).await;
-    assert_eq!(problem["code"], "bad_template", "{problem}");
+#[tokio::test(flavor = "multi_thread")]
+async fn a_stored_template_keeps_its_unknown_placeholder() {
+    let (node, task) = (Node::start(), task("{{task}} {{user}}"));
+    let mut stored = task.clone();
+    stored["callback"]["template"] = json!(true);
+    node.store(&stored).await;
+
+    node.repeat(&task).await;
+    assert!(sends(&node.moved(), REPLACED).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]

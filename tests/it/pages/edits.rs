@@ -177,7 +177,7 @@ async fn the_month_says_whether_a_task_runs_on_a_day() {
         &mut browser,
         Method::PUT,
         "/v1/calendars/bank",
-        json!({"holidays": ["2100-09-30", "2100-10-01"]}),
+        json!({"valid_until": "2199-12-31", "holidays": ["2100-09-30", "2100-10-01"]}),
     )
     .await;
     let by_bank = |cron, on_holiday| json!({"cron": cron, "timezone": "Asia/Shanghai", "calendar": {"name": "bank", "on_holiday": on_holiday}});

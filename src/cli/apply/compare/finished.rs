@@ -33,10 +33,10 @@ impl Comparer<'_> {
             return Ok(stored.status == TaskStatus::Finished);
         }
 
-        // Any other schedule has reached its end, and a later end repeats nothing.
+        // Any other schedule has reached its end or its `max_runs`, and a later end or a higher total repeats nothing.
         let schedule = &stored.definition.schedule;
         let was_stopped = stored.outcomes.iter().any(|outcome| outcome.reason == "gone");
-        if schedule.at.is_none() && schedule.max_runs.is_none() && !was_stopped {
+        if schedule.at.is_none() && !was_stopped {
             return Ok(false);
         }
         Err(ComparisonError::Invalid {

@@ -156,7 +156,7 @@ async fn keep_pruning(Replicas(parts, ..): Replicas, group: LedGroup) -> Result<
         }
 
         // Every list of runs gets the same limits, whatever its size.
-        let retention = RetentionLimits::per_group(parts.groups.count(), parts.clock.wall_ms());
+        let retention = RetentionLimits::per_group(parts.groups.count(), parts.clock.last_trusted_ms());
         prune(&group, |_| retention).await?;
         tokio::time::sleep(PRUNE_INTERVAL).await;
     }

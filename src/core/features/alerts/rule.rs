@@ -54,6 +54,11 @@ impl Conditions {
         self.overdue.unwrap_or(self.failed_after.is_some())
     }
 
+    /// Whether `overdue` is stated, with the value that it would have by default.
+    pub fn states_default_overdue(&self) -> bool {
+        self.overdue == Some(self.failed_after.is_some())
+    }
+
     /// Whether a rule with these conditions and `channels` takes its tasks away from a fallback rule that has
     /// `fallback_channels`. A rule without channels ignores its tasks.
     pub fn overrides_fallback(&self, channels: &[String], fallback_channels: &[String]) -> bool {

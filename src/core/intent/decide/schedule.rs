@@ -1,19 +1,18 @@
 //! Decides what a new schedule does to the runs of the old one, and explains that to the client in the response's notes
 //! (doc/design/tasks.md#edits).
 
-use std::iter::successors;
-
 use crate::apply::View;
 use crate::features::calendars::waits_for_calendar;
 use crate::features::lost;
+use crate::intent::decide::schedule::daily::DatedSchedule;
 use crate::intent::decide::schedule::position::{SchedulePosition, state_after_passing_next_run};
 use crate::intent::decide::{Decided, Decider, Decision, Undecided, success_response, update_then_decide_again};
 use crate::intent::{Intent, Rejection};
 use crate::op::tracking::{NextDue, ScheduleChange, TrackingOp};
 use crate::op::{ExpectedState, Op};
 use crate::reason::Reason;
-use crate::spent::{SameDays, skip_spent_due_times};
-use crate::task::{Bounds, Definition, FireKey, LiveFire, Phase, Task, TaskState, Trigger};
+use crate::spent::skip_spent_due_times;
+use crate::task::{Bounds, Definition, FireKey, Life, LiveFire, Phase, Task, TaskState, Trigger};
 use xcron_schedule::Timetable;
 use xcron_types::failures::OpenRuns;
 use xcron_types::json::malformed;
@@ -22,13 +21,14 @@ mod daily;
 mod position;
 mod warnings;
 
-/// Two schedules with `max_runs` are treated as equal if this many of their next due times match.
-const DUES_COMPARED: usize = 64;
-
 impl<V: View> Decider<'_, V> {
     /// Whether `new` has the same schedule as `old`. A recurring schedule may be the same although it is written
     /// differently.
     pub(super) fn is_same_schedule(&self, new: &Definition, old: &Task) -> Result<bool, Undecided<V::Error>> {
+        if self.restarts_count_of_runs(new) {
+            return Ok(false);
+        }
+
         // `bounds` are the schedule's options, such as its start and end.
         let Definition { schedule, bounds, .. } = &old.definition;
         if new.schedule == *schedule && new.bounds == *bounds {
@@ -45,20 +45,13 @@ impl<V: View> Decider<'_, V> {
     /// Whether the timetable of `new` can be treated as unchanged from that of the task `old`.
     fn has_equivalent_timetable(&self, new: &Definition, old: &Task) -> Result<bool, Undecided<V::Error>> {
         let new_table = self.timetable_with_calendar(new, old.created_ms)?;
-        let old_table = timetable_if_valid(old);
-        let (Some(new_table), Some(old_table)) = (new_table, old_table) else {
-            // A one-shot task has no timetable to compare, and neither has an invalid stored schedule.
-            return Ok(false);
-        };
-        if new_table == old_table {
-            return Ok(true);
-        }
+        // A one-shot task has no timetable to compare, and neither has an invalid stored schedule.
+        Ok(new_table.is_some() && new_table == timetable_if_valid(old))
+    }
 
-        // A changed schedule resets the count of runs for `max_runs`. To avoid a needless reset, a task with that limit
-        // (0 means none) also treats two timetables as equal if their upcoming due times match.
-        let has_max_runs = old.definition.bounds.runs_max != 0;
-        let next_dues = |table| dues_after(table, self.at.now_ms).take(DUES_COMPARED);
-        Ok(has_max_runs && next_dues(&new_table).eq(next_dues(&old_table)))
+    /// Whether the client asks to count the runs for `max_runs` from zero. No other edit does that.
+    pub(super) fn restarts_count_of_runs(&self, new: &Definition) -> bool {
+        self.request.intent.is_restarting() && new.bounds.runs_max != 0
     }
 
     /// Whether [`Self::change_schedule`] must decide which of the task's unfinished runs to keep and which to cancel.
@@ -69,12 +62,16 @@ impl<V: View> Decider<'_, V> {
     pub(super) fn needs_decision_on_runs(
         &self,
         old: &Task,
+        new: &Definition,
         new_due_ms: u64,
         is_same_schedule: bool,
         state: &TaskState,
     ) -> bool {
         if old.definition.schedule.is_periodic() {
             !is_same_schedule || self.requested_keep_or_cancel() == Some(OpenRuns::Cancel)
+        } else if new.bounds.runs_max != 0 && state.begun > 0 && state.next_due_ms.is_some() {
+            // The timer has been a recurring task, whose runs still count.
+            true
         } else {
             // An edit normally replaces a one-shot task's run. But suppose the old and new schedules are both due at
             // 09:00. The old run may be in flight, so replacing it would send the callback twice.
@@ -102,14 +99,13 @@ impl<V: View> Decider<'_, V> {
         tracking.edit(|tracked| tracked.spent_due_times.extend(&newly_spent_ms));
         let edit = self.describe_schedule_edit(&old, definition, new_first_due_ms, &old_position)?;
 
-        let keeps_run_count = is_same_schedule || self.keeps_limit_of_runs(&old.definition, definition);
-        let runs_begun = if keeps_run_count { state.begun } else { 0 };
+        let keeps_run_count = !self.restarts_count_of_runs(definition);
+        let runs_queued = u64::from(old_position.due_before_pause_ms.is_some());
+        let runs_begun = runs_queued + if keeps_run_count { state.begun } else { 0 };
         let plan = edit.plan_next_due(runs_begun).ok_or(Rejection::Finished)?;
-
-        let runs_max = u64::from(definition.bounds.runs_max);
-        let runs_used = runs_begun + u64::from(edit.queued_due_ms(plan).is_some());
-        if keeps_run_count && !is_same_schedule && runs_used >= runs_max {
-            return Err(Rejection::Finished.into());
+        if !is_same_schedule {
+            let runs_used = runs_begun + u64::from(edit.queued_due_ms(plan).is_some());
+            require_run_left(definition, runs_used, state)?;
         }
 
         // The plan covers only the next due time, and a skipped day may come after it.
@@ -135,7 +131,7 @@ impl<V: View> Decider<'_, V> {
             jitter_ms: self.jitter_offset_ms(definition),
             // What becomes of the old schedule's next due time.
             next: plan.old_due_treatment,
-            notes: edit.warnings(plan, &cancelled, definition),
+            notes: edit.warnings(plan, &cancelled),
             cancelled,
             resets_run_count: !keeps_run_count,
         };
@@ -163,14 +159,6 @@ impl<V: View> Decider<'_, V> {
         ))))
     }
 
-    /// Whether the runs so far still count towards `max_runs` under a new schedule. Otherwise moving three instalments
-    /// to another hour would charge three more.
-    fn keeps_limit_of_runs(&self, old: &Definition, new: &Definition) -> bool {
-        let intent = &self.request.intent;
-        let has_same_limit = new.bounds.runs_max != 0 && new.bounds.runs_max == old.bounds.runs_max;
-        has_same_limit && !intent.is_fresh_definition() && !intent.is_restarting()
-    }
-
     /// Collects the facts about the `old` task and its `new` definition that decide what becomes of its runs. Rejects
     /// the new schedule if it is invalid. The old one is already stored, so it is not validated here.
     ///
@@ -192,15 +180,13 @@ impl<V: View> Decider<'_, V> {
         };
 
         let new_timetable = self.timetable_with_calendar(new, old.created_ms)?;
+        let old_timetable = timetable_if_valid(old);
+        let dated_old = DatedSchedule::new(old_timetable.as_ref(), old.definition.timezone());
         Ok(ScheduleEdit {
-            old_timetable: timetable_if_valid(old),
-            same_days: new_timetable
-                .clone()
-                .and_then(|timetable| SameDays::of(old, timetable, new.timezone())),
+            dated_schedules: dated_old.zip(DatedSchedule::new(new_timetable.as_ref(), new.timezone())),
+            old_timetable,
             new_timetable,
             has_period: new.period.is_some() || old.definition.period.is_some(),
-            created_ms: old.created_ms,
-            latest_sent_ms: self.latest_sent_due_ms(&old_position.state)?,
             new_first_due_ms,
             old_position,
             state: &old_position.state,
@@ -258,10 +244,9 @@ struct ScheduleEdit<'e> {
     /// The timetable before the edit. Like `new_timetable`, it is `None` for a one-shot task.
     old_timetable: Option<Timetable>,
     new_timetable: Option<Timetable>,
-    same_days: Option<SameDays>,
+    /// The old and the new schedule, if both have set times.
+    dated_schedules: Option<(DatedSchedule, DatedSchedule)>,
     has_period: bool,
-    created_ms: u64,
-    latest_sent_ms: Option<u64>,
     new_first_due_ms: u64,
     state: &'e TaskState,
     old_position: &'e SchedulePosition,
@@ -355,7 +340,7 @@ impl ScheduleEdit<'_> {
         // other run if the new schedule still has it, even at another hour.
         let is_tied_to_schedule = !self.has_fixed_delay && is_scheduled_or_backfill(live.fire);
         let due_ms = live.fire.due_ms;
-        !is_tied_to_schedule || self.keeps_due_time(due_ms) || self.moved_run_on_date_of(due_ms).is_some()
+        !is_tied_to_schedule || self.keeps_due_time(due_ms) || self.moves_run_at(due_ms)
     }
 
     /// Whether a receiver may have accepted this run as a long job, although that is not recorded yet.
@@ -430,11 +415,12 @@ impl ScheduleEdit<'_> {
     /// schedule has no due time left. `runs_begun` is the number of runs that count towards `max_runs`.
     fn plan_for_future_due_time(&self, old_next_ms: u64, runs_begun: u64) -> Option<NextDuePlan> {
         let is_on_new_schedule = self.is_on_new_schedule(old_next_ms);
-        let new_due_ms = self.passed_due_ms(old_next_ms).or(self.first_due_on_new_schedule());
+        let new_due_ms = self.first_due_on_new_schedule();
 
         // The run stays next if the new schedule begins with it. So does a run that a client has moved, as long as the
         // new schedule includes that run.
-        let keeps_moved_run = is_on_new_schedule && self.old_position.is_next_run_moved();
+        let moved_from_ms = self.old_position.moved_from_ms;
+        let keeps_moved_run = moved_from_ms.is_some_and(|from_ms| is_on_new_schedule || self.moves_run_at(from_ms));
         if new_due_ms == Some(old_next_ms) || keeps_moved_run {
             return Some(self.plan_to_keep(old_next_ms, runs_begun));
         }
@@ -499,15 +485,17 @@ impl ScheduleEdit<'_> {
         self.unused_due_after(after_ms, runs_begun)
     }
 
-    /// The new schedule's first due time that a client has neither skipped nor run early.
+    /// The first due time after the edit whose run has neither taken place nor been skipped.
     fn first_due_on_new_schedule(&self) -> Option<u64> {
-        match &self.new_timetable {
-            Some(new) => skip_spent_due_times(new, self.state, Some(self.new_first_due_ms)),
-            None => Some(self.new_first_due_ms),
-        }
+        let Some(new) = &self.new_timetable else {
+            return Some(self.new_first_due_ms);
+        };
+
+        let unspent_ms = skip_spent_due_times(new, self.state, Some(self.new_first_due_ms));
+        unspent_ms.into_iter().chain(self.due_time_of_upcoming_run()).min()
     }
 
-    /// Like [`Self::first_due_on_new_schedule`], but after `after_ms`, when `begun` runs count towards `max_runs`.
+    /// The new schedule's first unspent due time after `after_ms`, when `begun` runs count towards `max_runs`.
     fn unused_due_after(&self, after_ms: u64, begun: u64) -> Option<u64> {
         let new = self.new_timetable.as_ref()?;
         skip_spent_due_times(new, self.state, new.following(after_ms, begun))
@@ -528,6 +516,22 @@ impl ScheduleEdit<'_> {
         let missed_from_ms = old.next_after(due_ms).unwrap_or(0);
         NextDue::QueueRun { missed_from_ms, missed }
     }
+}
+
+/// Refuses a `definition` whose `max_runs` the task has reached with its `runs_used`.
+fn require_run_left(definition: &Definition, runs_used: u64, state: &TaskState) -> Result<(), Rejection> {
+    let runs_max = u64::from(definition.bounds.runs_max);
+    if runs_max == 0 || runs_used < runs_max {
+        return Ok(());
+    }
+    if state.life == Life::Finished {
+        return Err(Rejection::Finished);
+    }
+
+    Err(Rejection::Invalid(malformed(format!(
+        "`schedule.max_runs` is a total of {runs_max}, which the task has reached with {runs_used}: set a higher total, \
+         patch with `restart` (--restart) to count from zero, or delete the task to end it"
+    ))))
 }
 
 /// Whether two sets of schedule options match, apart from the cron dialect. The dialect is only notation.
@@ -554,8 +558,4 @@ fn is_scheduled_or_backfill(fire: FireKey) -> bool {
 /// Whether `due_ms` is the task's next due time, or that of an unfinished scheduled run.
 pub(super) fn has_pending_run_at(state: &TaskState, due_ms: u64) -> bool {
     state.next_due_ms == Some(due_ms) || state.live.iter().any(|live| live.fire == FireKey::scheduled(due_ms))
-}
-
-fn dues_after(table: &Timetable, after_ms: u64) -> impl Iterator<Item = u64> {
-    successors(table.next_after(after_ms), |due_ms| table.next_after(*due_ms))
 }

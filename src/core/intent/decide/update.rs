@@ -78,8 +78,8 @@ impl<V: View> Decider<'_, V> {
 
         let restarts_countdown =
             self.request.intent.is_restarting() && matches!(patched.schedule, Schedule::After { .. });
-        let is_same =
-            !restarts_countdown && patched.is_same(&task.definition) && patched.api() == task.definition.api();
+        let restarts = restarts_countdown || self.restarts_count_of_runs(patched);
+        let is_same = !restarts && patched.is_same(&task.definition) && patched.api() == task.definition.api();
         let is_repeated = matches!(condition, Condition::Revision(old) if old.checked_add(1) == Some(state.revision));
         if !(is_same && is_repeated) {
             check_precondition(condition, state.revision)?;
@@ -109,7 +109,7 @@ impl<V: View> Decider<'_, V> {
 
         match due {
             Err(Undecided::Rejected(Rejection::Finished)) if may_amend => Ok(self.amend(&revised(old, definition))),
-            Ok((due_ms, seen)) if self.needs_decision_on_runs(&old, due_ms, seen.is_some(), state) => {
+            Ok((due_ms, seen)) if self.needs_decision_on_runs(&old, definition, due_ms, seen.is_some(), state) => {
                 self.change_schedule(old, definition, due_ms, seen.is_some(), state)
             }
             due => self.replace(old, definition, due?, state),
@@ -176,8 +176,14 @@ impl<V: View> Decider<'_, V> {
     fn kept_due(&self, old: &Task, state: &TaskState) -> Result<Option<u64>, Rejection> {
         if let Some(due_ms) = state.next_due_ms {
             // Those that have passed during a pause are skipped.
-            let passed = self.due_times_passed_in_pause(old, state)?;
-            return Ok(passed.map_or(Some(due_ms), |passed| passed.next_due_ms));
+            let Some(passed) = self.due_times_passed_in_pause(old, state)? else {
+                return Ok(Some(due_ms));
+            };
+
+            // The schedule may have ended during the pause, but the work from before it still needs the new content.
+            let has_work = due_ms < passed.from_ms || !state.live.is_empty() || !state.open_failures().is_empty();
+            let stays_pending = has_work || self.keeps_run();
+            return Ok(passed.next_due_ms.or(stays_pending.then_some(TaskState::NO_DUE)));
         }
         let mut live = state.live.iter();
         match live.find(|live| live.fire.trigger == Trigger::Schedule) {

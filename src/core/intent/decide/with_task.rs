@@ -83,11 +83,16 @@ impl<V: View> Decider<'_, V> {
         if until_ms.is_some_and(|until_ms| until_ms <= self.received_ms) {
             return Err(self.past().into());
         }
+
+        // A task that is paused already keeps the end and the note that the request does not name.
+        let current = state.pause.as_ref();
+        let current = current.filter(|pause| pause.until_ms.is_none_or(|until_ms| until_ms > self.at.now_ms));
+        let kept_note = current.filter(|_| note.is_empty()).map(|pause| pause.note.as_str());
         let op = Op::Pause(Pause {
             key: self.key,
             revision: state.revision,
-            until_ms,
-            note: note.to_owned(),
+            until_ms: until_ms.or(current.and_then(|pause| pause.until_ms)),
+            note: kept_note.unwrap_or(note).to_owned(),
             stamp: self.idempotency_stamp(),
         });
         Ok(Decision::Propose(op, success_response(state.revision)))

@@ -70,7 +70,7 @@ def reindex(job: xcron.Job) -> str:
 
 
 def create_tasks(shop: str) -> None:
-    client.put_calendar("bank", holidays=["2100-01-01", "2100-01-06"])
+    client.put_calendar("bank", holidays=["2100-01-01", "2100-01-06"], valid_until="2100-12-31")
     client.put_task(
         "clearing",
         schedule={"cron": "0 1 * * *", "timezone": "Europe/Berlin", "calendar": {"name": "bank"}},

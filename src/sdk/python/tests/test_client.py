@@ -210,7 +210,7 @@ def test_a_list_follows_its_pages_with_its_filter(client, later):
 @needs("operate")
 def test_calendars(client):
     client.put_calendar("draft", dry_run=True)
-    client.put_calendar("bank", holidays=(date(2099, 1, 1),))
+    client.put_calendar("bank", holidays=(date(2099, 1, 1),), valid_until=date(2099, 12, 31))
     assert client.get_calendar("bank")["holidays"] == ["2099-01-01"]
     assert [calendar["name"] for calendar in client.list_calendars()] == ["bank"]
     assert client.delete_calendar("bank")["deleted"]

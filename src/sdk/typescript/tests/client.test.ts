@@ -181,7 +181,7 @@ test("a schedule is previewed", async () => {
 
 test("a calendar is put, previewed, read and deleted", async () => {
   await useScope("operate");
-  await xcron.calendars.put("bank", { holidays: ["2030-01-01"] });
+  await xcron.calendars.put("bank", { holidays: ["2030-01-01"], valid_until: "2030-12-31" });
   await xcron.calendars.preview("bank", {});
   expect(await xcron.calendars.list()).toMatchObject([{ name: "bank", holidays: ["2030-01-01"] }]);
   expect((await xcron.calendars.get("bank")).name).toBe("bank");

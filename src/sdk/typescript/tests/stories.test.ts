@@ -33,7 +33,7 @@ function refuseNextRequest() {
 
 test("payments are cleared at 01:00 on business days", async ({ xcron }) => {
   const { scheduleClearing, events } = await openShop(xcron);
-  await scheduleClearing(["2027-01-05"]);
+  await scheduleClearing(["2027-01-05"], "2027-12-31");
 
   // From Friday morning to Thursday midnight in Shanghai: Monday and Wednesday are left.
   await xcron.advanceTo("2027-01-07T00:00:00+08:00", { wait: "1m" });
@@ -48,7 +48,7 @@ test("a clearing that fails is run again", async ({ xcron }) => {
   const { scheduleClearing, events } = await openShop(xcron);
   const { shop } = await import("./readme/shop.js");
   vi.spyOn(shop, "clear").mockRejectedValueOnce(new Error("the bank is down"));
-  await scheduleClearing([]);
+  await scheduleClearing([], "2027-12-31");
 
   await xcron.advanceTo("2027-01-04T06:00:00+08:00", { wait: "1m" });
 

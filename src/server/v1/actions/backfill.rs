@@ -17,7 +17,7 @@ use xcron_cluster::router::Failed;
 use xcron_cluster::router::details::NEWEST;
 use xcron_core::features::periods::notes;
 use xcron_core::features::periods::request::to_backfill;
-use xcron_core::features::repeats::{BackfillStep, PastRuns};
+use xcron_core::features::repeats::{BackfillStep, PastRuns, repeated_business_day};
 use xcron_core::intent::{Condition, Intent, Rejection, dues_to_backfill};
 use xcron_core::task::{Definition, Outcome, TaskView};
 use xcron_schedule::Day;
@@ -130,6 +130,15 @@ impl Backfill<'_> {
         };
 
         if self.repeats_all {
+            if let Some(due_ms) = repeated_business_day(&self.view.task.definition, &dues_ms) {
+                let due = Timestamp::from_millis(due_ms);
+                return Err(malformed(format!(
+                    "the calendar has changed, so the run at {due} would name the same business day as the one before it: \
+                     backfill the times before it and after it separately"
+                ))
+                .into());
+            }
+
             response.fires = dues_ms.len();
             if !self.is_dry_run {
                 let wording = self.action.error_wording_with_retry_warning("backfilled");

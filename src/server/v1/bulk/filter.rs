@@ -80,7 +80,10 @@ fn check_same_namespace(value_json: &str, namespace: &Namespace) -> Result<(), A
 fn reject_empty(name: &str, values: &[Scalar]) -> Result<(), ApiError> {
     let is_empty = |value: &Scalar| *value == Scalar::String(String::new());
     if values.iter().all(is_empty) {
-        return Err(malformed(format!("`filter.{name}` must not be empty; omit it to match all tasks")).into());
+        return Err(malformed(format!(
+            "`filter.{name}` must not be empty, because it would match every task"
+        ))
+        .into());
     }
     Ok(())
 }

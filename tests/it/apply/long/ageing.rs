@@ -144,7 +144,9 @@ async fn a_direct_create_without_a_future_run_is_refused() {
 async fn a_year_without_holidays_alerts_but_changes_no_exit_code() {
     let setup = Setup::new().await;
     setup.alert(Value::Null).await;
-    setup.put("calendars/c", json!({"holidays": ["2027-05-03"]})).await;
+    setup
+        .put("calendars/c?imported=true", json!({"holidays": ["2027-05-03"]}))
+        .await;
     setup
         .task(
             "payout",

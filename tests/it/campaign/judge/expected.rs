@@ -145,7 +145,7 @@ impl Expected {
 
     pub fn calendar(&self) -> Value {
         let date = |day: &i64| ZONE.1.to_datetime(time_of(day * TICKS_PER_DAY)).date().to_string();
-        json!({"weekend": [], "holidays": self.holidays.iter().map(date).collect::<Vec<_>>()})
+        json!({"weekend": [], "valid_until": "2199-12-31", "holidays": self.holidays.iter().map(date).collect::<Vec<_>>()})
     }
 
     pub fn ask(&mut self, due: Timestamp, is_owed: bool) {

@@ -47,7 +47,12 @@ impl Setup {
     /// is a holiday in its calendar.
     async fn with_business_days() -> Self {
         let setup = Self::new().await;
-        setup.put("calendars/c", json!({"holidays": ["2027-01-04"]})).await;
+        setup
+            .put(
+                "calendars/c",
+                json!({"valid_until": "2199-12-31", "holidays": ["2027-01-04"]}),
+            )
+            .await;
         setup
             .define(
                 "t",

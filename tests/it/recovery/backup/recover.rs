@@ -138,10 +138,7 @@ async fn a_node_that_has_the_directory_keeps_it_and_can_hold_firing() {
     )
     .await;
     node.kill();
-    let recover = format!(
-        "recover --as-sole-voter --yes --hold-runs --data {}",
-        place.data().display()
-    );
+    let recover = format!("recover --as-sole-voter --yes --data {}", place.data().display());
     assert!(!ends(&recover, 0, "resume-runs").contains("MISSING"));
     let node = place.node().set("groups", 1).start().await;
     let mut client = node.client();

@@ -35,10 +35,7 @@ async fn it_is_not_called_without_a_majority() {
 async fn it_is_not_called_while_firing_is_held() {
     let (place, monitor) = (Place::new(), Sink::start().await);
     place.node().start().await.terminate().await;
-    let recover = format!(
-        "recover --as-sole-voter --yes --hold-runs --data {}",
-        place.data().display()
-    );
+    let recover = format!("recover --as-sole-voter --yes --data {}", place.data().display());
     assert_eq!(xcron(&recover, &[]).0, 0);
     let node = place.node().set_text("watchdog_url", &monitor.url("/ok")).start().await;
     until_logged(|| node.stderr(), "runs are on hold").await;

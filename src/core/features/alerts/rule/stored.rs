@@ -101,7 +101,8 @@ impl From<Conditions> for StoredConditions {
         let flags = u8::from(when.skipped)
             | u8::from(when.lost) << 1
             | u8::from(when.reports_overdue() != when.failed_after.is_some()) << 2
-            | u8::from(when.is_fallback) << 3;
+            | u8::from(when.is_fallback) << 3
+            | u8::from(when.states_default_overdue()) << 4;
         (
             when.failed_after,
             flags,
@@ -121,7 +122,7 @@ impl From<StoredConditions> for Conditions {
             running_longer_than_ms,
             no_success_for_ms,
             lost: flags & 2 != 0,
-            overdue: (flags & 4 != 0).then_some(failed_after.is_none()),
+            overdue: (flags & (4 | 16) != 0).then_some(failed_after.is_some() != (flags & 4 != 0)),
             is_fallback: flags & 8 != 0,
         }
     }
@@ -140,6 +141,19 @@ mod tests {
             ..Conditions::default()
         };
         let bytes = [1, 1, 10, 0, 0, 0];
+
+        assert_eq!(postcard::to_vec(&when).expect("it encodes"), bytes);
+        assert_eq!(postcard::from_bytes::<Conditions>(&bytes).ok(), Some(when));
+    }
+
+    #[test]
+    fn the_bytes_of_a_stated_default_are_frozen() {
+        let when = Conditions {
+            failed_after: Some(1),
+            overdue: Some(true),
+            ..Conditions::default()
+        };
+        let bytes = [1, 1, 16, 0, 0, 0];
 
         assert_eq!(postcard::to_vec(&when).expect("it encodes"), bytes);
         assert_eq!(postcard::from_bytes::<Conditions>(&bytes).ok(), Some(when));

@@ -41,7 +41,7 @@ fn a_run_in_flight_is_not_repeated_at_its_new_hour() {
 }
 
 #[test]
-fn a_run_that_the_edit_cancels_is_due_at_its_new_hour() {
+fn a_run_that_the_edit_cancels_is_the_only_one_of_its_date() {
     let mut leader = daily();
     leader.settle(leader.send(), 500);
 
@@ -50,29 +50,33 @@ fn a_run_that_the_edit_cancels_is_due_at_its_new_hour() {
         .ask(Intent::WithOpenRuns(Box::new(patch), OpenRuns::Cancel))
         .expect("valid");
 
-    assert_eq!(leader.state().next_due_ms, Some(2 * HOUR + DUE));
+    let state = leader.state();
+    assert_eq!(
+        (state.open_failures().count(), state.next_due_ms),
+        (1, Some(DAY + 2 * HOUR + DUE))
+    );
 }
 
 #[test]
-fn a_new_task_owes_no_run_from_before_its_creation() {
+fn a_first_run_keeps_its_old_time_if_the_new_one_has_passed() {
     let mut leader = daily();
     leader.now_ms = 5 * MINUTE;
 
     leader.edit("0 0 * * *");
 
-    assert_eq!(leader.state().next_due_ms, Some(DAY));
+    assert_eq!(leader.state().next_due_ms, Some(DUE));
 }
 
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(12), failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn each_date_has_one_run_however_its_hour_changes(edits in prop::collection::vec(prop::option::weighted(0.3, 0..12_u64), 60)) {
+    fn each_date_has_one_run_however_its_hour_changes(edits in prop::collection::vec(prop::option::weighted(0.3, 0..24_u64), 71)) {
         let mut leader = daily();
         let mut dates = Vec::new();
         let mut due_hour = 0;
 
-        // The edits end at noon of the third day, by when each of the hours has come.
+        // The edits end in the last hour of the third day, by when each of the hours has come.
         for (hour, new_hour) in (0..).zip(edits.into_iter().chain([None])) {
             leader.now_ms = hour * HOUR + DUE;
             if let Some(new_hour) = new_hour && new_hour != due_hour {

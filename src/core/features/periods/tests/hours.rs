@@ -382,7 +382,11 @@ fn a_callback_must_tell_the_repeated_hour_from_the_first() {
         (BERLIN, "{{period_start:%F %H%:z}}", true),
         (BERLIN, "{{period_start:%F %H}} {{period}}", true),
         (BERLIN, "{{period_start}}", true),
+        (BERLIN, "{{due-1h:%F %H}}", false),
         ("Asia/Kolkata", "{{period_start:%F %H}}", true),
+        ("Asia/Kolkata", "{{period_start:%F %I%p}}", true),
+        ("Asia/Kolkata", "{{period_start:%F %I}}", false),
+        ("Asia/Kolkata", "{{period_start:%F}}", false),
     ] {
         let definition = json!({
             "schedule": {"cron": "0 * * * *", "timezone": zone},
@@ -390,6 +394,7 @@ fn a_callback_must_tell_the_repeated_hour_from_the_first() {
             "callback": {"url": "http://x/", "body": {"hour": text}, "template": true},
         });
         let result = read::whole(definition.to_string().as_bytes(), "default", 1);
-        assert_eq!(result.is_ok(), is_valid, "{zone} {text}");
+        let has_one_name = crate::template::gives_two_hours_one_name(&result.expect("well formed"));
+        assert_eq!(!has_one_name, is_valid, "{zone} {text}");
     }
 }

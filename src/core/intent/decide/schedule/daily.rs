@@ -1,110 +1,181 @@
-//! Follows a daily run when an edit moves it by some hours, so that its date gets neither two runs nor none.
+//! Keeps exactly one run for each day, week or month when an edit moves that run, or changes its zone.
 //!
-//! For example, at 08:00, moving a run from 07:00 to 09:00 does not repeat it. Moving one from 09:00 to 07:00 sends it at
-//! once. A task with `period` needs none of this, because its ledger knows which dates are done.
+//! The old and the new schedule have *the same run* in a month, a week or a day if each has exactly one due time in it,
+//! by its own zone. The task's next due time tells which of those runs are over, so no history is needed.
+//!
+//! For example, at 08:00, moving a daily run from 07:00 to 09:00 does not repeat it. Moving one from 09:00 to 07:00
+//! leaves today's at 09:00. A task with `period` needs none of this, because its ledger knows which dates are done.
 
-use crate::apply::View;
+use std::iter::successors;
+use std::ops::Range;
+
 use crate::features::calendars::waits_for_calendar;
+use crate::form::schedule::TIMEZONE_DEFAULT;
 use crate::intent::decide::schedule::ScheduleEdit;
-use crate::intent::decide::{Decider, Undecided};
-use crate::spent::DuePair;
-use crate::task::{Outcome, TaskState, Trigger};
-use xcron_types::failures::OpenRuns;
+use crate::spent::{is_spent, skip_spent_due_times, spent};
+use crate::task::TaskState;
+use xcron_schedule::{Day, LocalClock, Timetable};
 
-/// A move of this length is as near to the neighbouring date's run. Whoever changes 02:00 to 23:00 at noon probably
-/// wants the coming night's run to be earlier, and not to miss it.
-const MOVE_MS_MAX: u64 = 12 * 3_600_000;
+const DAY_MS: u64 = 86_400_000;
+/// Zones are up to 26 hours apart, so this many of a new schedule's next due times can be on dates that are over.
+const DUES_BEHIND_MAX: usize = 3;
+/// A due time that is older than this has its month behind it in every zone.
+const MONTH_OVER_MS: u64 = 33 * DAY_MS;
 
-/// Most pages of the history that an edit reads. Only manual runs and edits can follow the latest scheduled run.
-const PAGES_READ_MAX: usize = 32;
+/// A schedule with set times, and the zone in which its due times have their dates.
+pub(super) struct DatedSchedule {
+    timetable: Timetable,
+    /// The timetable without its start and end, which must not make a daily run look like the only one of its month.
+    unbounded: Timetable,
+    clock: LocalClock,
+}
 
-impl<V: View> Decider<'_, V> {
-    /// The due time of the latest scheduled run that has ended after an attempt.
-    pub(super) fn latest_sent_due_ms(&self, state: &TaskState) -> Result<Option<u64>, Undecided<V::Error>> {
-        let mut latest_ms = latest_sent_among(&state.outcomes);
-        for number in (state.pages.first..state.pages.end).rev().take(PAGES_READ_MAX) {
-            if latest_ms.is_some() {
-                break;
-            }
-            let page = self.view.page(self.key, number).map_err(Undecided::View)?;
-            latest_ms = page.and_then(|page| latest_sent_among(&page.outcomes));
-        }
-        Ok(latest_ms)
+impl DatedSchedule {
+    /// Returns `None` for a timer or a fixed delay.
+    pub(super) fn new(timetable: Option<&Timetable>, zone: Option<&str>) -> Option<Self> {
+        let timetable = timetable.filter(|timetable| timetable.fixed_delay_ms().is_none())?;
+        Some(Self {
+            timetable: timetable.clone(),
+            unbounded: Timetable::new(timetable.rhythm.clone()),
+            clock: LocalClock::new(zone.unwrap_or(TIMEZONE_DEFAULT)).ok()?,
+        })
+    }
+
+    fn midnight_ms(&self, day: i64) -> u64 {
+        self.clock.instant_ms(day.max(0).unsigned_abs() * DAY_MS)
+    }
+
+    fn only_due_time_in(&self, days: &Range<i64>) -> Option<u64> {
+        let end_ms = self.midnight_ms(days.end);
+        let due_ms = (self.unbounded).next_between(self.midnight_ms(days.start).saturating_sub(1), end_ms)?;
+        let is_alone = self.unbounded.next_between(due_ms, end_ms).is_none();
+        (is_alone && self.timetable.has(due_ms)).then_some(due_ms)
     }
 }
 
-fn latest_sent_among(outcomes: &[Outcome]) -> Option<u64> {
-    let is_sent = |ended: &&Outcome| ended.attempts > 0 && ended.fire.trigger == Trigger::Schedule;
-    outcomes.iter().filter(is_sent).map(|ended| ended.fire.due_ms).max()
+/// The only run of a day, a week or a month, before and after an edit.
+pub(super) struct SameRun {
+    /// The days since 1970 that the run stands for.
+    days: Range<i64>,
+    old_ms: u64,
+    new_ms: u64,
+}
+
+/// The month, the week from Monday, and the day that contain `day`.
+fn spans_around(day: Day) -> [Range<i64>; 3] {
+    let date = day.date().0;
+    let monday = day.0 - i64::from(date.weekday().to_monday_zero_offset());
+    [
+        Day::of(date.first_of_month()).0..Day::of(date.last_of_month()).0 + 1,
+        monday..monday + 7,
+        day.0..day.0 + 1,
+    ]
 }
 
 impl ScheduleEdit<'_> {
-    /// The old and the new due time on the date of `at_ms`, if they are the same run.
-    pub(super) fn moved_run_on_date_of(&self, at_ms: u64) -> Option<DuePair> {
-        if self.has_period {
-            return None;
-        }
-
-        let pair = self.same_days.as_ref()?.on_date_of(at_ms)?;
-        (pair.old_ms.abs_diff(pair.new_ms) < MOVE_MS_MAX).then_some(pair)
+    /// The longest span goes first, because 31 January and 1 February are different months' runs, even in one week.
+    fn same_run_on(&self, day: Day) -> Option<SameRun> {
+        let (old, new) = self.dated_schedules.as_ref()?;
+        spans_around(day).into_iter().find_map(|days| {
+            Some(SameRun {
+                old_ms: old.only_due_time_in(&days)?,
+                new_ms: new.only_due_time_in(&days)?,
+                days,
+            })
+        })
     }
 
-    /// The new schedule's due times whose dates are skipped or have had their run, and that are not marked yet.
+    fn same_run_at(&self, old_ms: u64) -> Option<SameRun> {
+        let (old, _) = self.dated_schedules.as_ref()?;
+        self.same_run_on(old.clock.day(old_ms))
+    }
+
+    /// Whether the new schedule has the run that is due at `old_ms`, at whatever time.
+    pub(super) fn moves_run_at(&self, old_ms: u64) -> bool {
+        !self.has_period && self.same_run_at(old_ms).is_some()
+    }
+
+    /// The old schedule's first due time that has not come yet, and whose run no client has moved.
+    fn upcoming_old_ms(&self) -> Option<u64> {
+        let old = self.old_timetable.as_ref()?;
+        let next_ms = self.old_position.next_due_ms?;
+
+        let is_to_come = next_ms > self.now_ms || waits_for_calendar(old, self.state, self.now_ms);
+        if is_to_come && !self.old_position.is_next_run_moved() {
+            return Some(next_ms);
+        }
+        let after_ms = self.later_of_due_and_original_ms(next_ms).max(self.now_ms);
+        skip_spent_due_times(old, self.state, old.next_after(after_ms))
+    }
+
+    /// Whether the task has reached a due time. Until then, no run is over.
+    fn has_been_due(&self) -> bool {
+        let position = self.old_position;
+        let counts = &self.state.counts;
+        self.state.begun > 0
+            || counts.delivered + counts.failed > self.state.manual_fires.into()
+            || self.state.latest_due_ms().is_some()
+            || position.due_before_pause_ms.is_some()
+            || position.is_next_run_moved()
+            || position.next_due_ms.is_some_and(|due_ms| due_ms <= self.now_ms)
+    }
+
+    /// The new schedule's due times whose runs are skipped or have taken place, and that are not marked yet.
     pub(super) fn newly_spent_due_times(&self) -> Vec<u64> {
-        let Some(same_days) = &self.same_days else {
+        let has_due_time = self.new_first_due_ms != TaskState::NO_DUE;
+        let Some((old, new)) = self.dated_schedules.as_ref().filter(|_| has_due_time) else {
             return Vec::new();
         };
+        let upcoming_day = self
+            .upcoming_old_ms()
+            .map_or(i64::MAX, |due_ms| old.clock.day(due_ms).0);
 
-        let mut spent_ms = same_days.successors_of_spent(self.state, self.now_ms);
-        if let Some(due_ms) = self.repeating_due_ms()
-            && !same_days.is_marked(self.state, due_ms)
-            && !spent_ms.contains(&due_ms)
-        {
-            spent_ms.push(due_ms);
-        }
-        spent_ms
-    }
-
-    /// The new schedule's due time that would repeat the task's latest run.
-    fn repeating_due_ms(&self) -> Option<u64> {
-        let DuePair { old_ms, new_ms } = self.moved_run_on_date_of(self.latest_run_due_ms()?)?;
-
-        // Yesterday's run may have been postponed into a date whose own run is still to come.
-        let is_still_to_come = old_ms > self.now_ms && self.old_position.next_due_ms == Some(old_ms);
-        (!is_still_to_come && self.now_ms < new_ms).then_some(new_ms)
-    }
-
-    /// The due time of the latest scheduled run that has been sent, or continues after the edit.
-    fn latest_run_due_ms(&self) -> Option<u64> {
-        if self.keep_or_cancel == Some(OpenRuns::Cancel) {
-            return self.latest_sent_ms;
+        let mut runs = Vec::new();
+        for spent_ms in spent(&old.timetable, self.state).filter(|spent_ms| spent_ms + MONTH_OVER_MS > self.now_ms) {
+            let is_spent_run = |run: &SameRun| run.old_ms == spent_ms && !run.days.contains(&upcoming_day);
+            runs.extend(self.same_run_at(spent_ms).filter(is_spent_run));
         }
 
-        let unfinished = self.state.live.iter().map(|live| live.fire);
-        let unfinished = unfinished.filter(|fire| fire.trigger == Trigger::Schedule);
-        let latest_unfinished_ms = unfinished.map(|fire| fire.due_ms).max();
+        if !self.has_period && self.has_been_due() {
+            let following = |due_ms: &u64| new.timetable.next_after(*due_ms);
+            // A task that has ended has had no run after its end.
+            let is_over = |run: &SameRun| {
+                run.days.end <= upcoming_day && (self.old_position.next_due_ms.is_some() || self.has_run_in(run))
+            };
+            for due_ms in successors(Some(self.new_first_due_ms), following).take(DUES_BEHIND_MAX) {
+                runs.extend(self.same_run_on(new.clock.day(due_ms)).filter(is_over));
+            }
+        }
 
-        // A first attempt leaves no record until it ends. A due time that waits for its calendar has had none.
-        let is_held = waits_for_calendar(self.old_timetable.as_ref()?, self.state, self.now_ms);
-        let next_ms = self.old_position.next_due_ms;
-        let unrecorded_ms = next_ms.filter(|due_ms| *due_ms <= self.now_ms && !is_held);
-
-        self.latest_sent_ms
-            .max(latest_unfinished_ms)
-            .max(unrecorded_ms)
-            .max(self.old_position.due_before_pause_ms)
+        let mut dues_ms: Vec<u64> = runs.iter().map(|run| run.new_ms).collect();
+        dues_ms.retain(|due_ms| *due_ms >= self.new_first_due_ms && !is_spent(&new.timetable, self.state, *due_ms));
+        dues_ms.sort_unstable();
+        dues_ms.dedup();
+        dues_ms
     }
 
-    /// The new due time of the run at `old_next_ms`, if the edit moves it from the future into the past.
-    pub(super) fn passed_due_ms(&self, old_next_ms: u64) -> Option<u64> {
-        if self.state.pause.is_some() || self.keep_or_cancel == Some(OpenRuns::Cancel) {
-            return None;
-        }
-        let DuePair { old_ms, new_ms } = self.moved_run_on_date_of(old_next_ms)?;
+    fn has_run_in(&self, run: &SameRun) -> bool {
+        let latest = self.state.latest_due_ms().and_then(|due_ms| self.same_run_at(due_ms));
+        latest.is_some_and(|latest| run.days.end <= latest.days.end)
+    }
 
-        // A task that is corrected just after its creation owes no run from before it.
-        let latest_ms = self.latest_sent_ms.max(self.state.latest_due_ms());
-        let owed_after_ms = self.created_ms.max(latest_ms.unwrap_or(0));
-        (old_ms == old_next_ms && owed_after_ms < new_ms && new_ms <= self.now_ms).then_some(new_ms)
+    /// The due time that the old schedule's upcoming run has after the edit, if the new schedule has that run.
+    ///
+    /// If its new time has passed, the run keeps its old time. That time must still have the run's date in the new
+    /// zone, because the callback may name it. So the run comes no later than the last second of that date.
+    pub(super) fn due_time_of_upcoming_run(&self) -> Option<u64> {
+        let (old, new) = self.dated_schedules.as_ref().filter(|_| !self.has_period)?;
+        let old_ms = self.upcoming_old_ms().filter(|old_ms| *old_ms > self.now_ms)?;
+        let run = self.same_run_at(old_ms)?;
+        if run.new_ms >= self.new_first_due_ms {
+            return Some(run.new_ms);
+        }
+
+        let before = |day| old_ms.min(new.midnight_ms(day) - 1_000);
+        let on_same_date_ms = before(old.clock.day(old_ms).0 + 1);
+        if on_same_date_ms > self.now_ms {
+            return Some(on_same_date_ms);
+        }
+        Some(before(run.days.end)).filter(|due_ms| *due_ms > self.now_ms || self.state.pause.is_none())
     }
 }

@@ -7,8 +7,8 @@ const xcron = new Xcron(); // XCRON_API, XCRON_TOKEN, XCRON_NAMESPACE
 const to = (path: string, body?: unknown) => ({ url: `${process.env.SHOP_URL}${path}`, body });
 
 // Clear payments at 01:00 on business days, as a long job.
-export async function scheduleClearing(holidays: string[]) {
-  await xcron.calendars.put("bank", { holidays });
+export async function scheduleClearing(holidays: string[], validUntil: string) {
+  await xcron.calendars.put("bank", { holidays, valid_until: validUntil });
   await xcron.tasks.put("clearing", {
     schedule: { cron: "0 1 * * *", timezone: "Asia/Shanghai", calendar: { name: "bank" } },
     period: { unit: "business_day" },

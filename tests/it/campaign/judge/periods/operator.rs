@@ -235,7 +235,7 @@ impl Operator {
         self.call(
             Method::PUT,
             "/v1/calendars/c",
-            json!({"holidays": holidays, "workdays": workdays}),
+            json!({"valid_until": "2199-12-31", "holidays": holidays, "workdays": workdays}),
         )
         .await
     }

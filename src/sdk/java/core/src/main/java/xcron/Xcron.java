@@ -145,9 +145,9 @@ public final class Xcron {
         return call("POST", path("reports", token) + "/output", update).path("kept").asBoolean();
     }
 
-    /** Creates or replaces a calendar whose weekend is Saturday and Sunday. */
-    public void putCalendar(String name, Collection<LocalDate> holidays) {
-        call("PUT", path("calendars", name), Map.of("holidays", holidays));
+    /** Creates or replaces a calendar whose weekend is Saturday and Sunday. Runs after {@code validUntil} wait. */
+    public void putCalendar(String name, Collection<LocalDate> holidays, LocalDate validUntil) {
+        call("PUT", path("calendars", name), Map.of("holidays", holidays, "valid_until", validUntil));
     }
 
     /**

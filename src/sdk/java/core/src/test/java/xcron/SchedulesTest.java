@@ -178,7 +178,7 @@ class SchedulesTest {
     void aRejectedTaskFailsTheStart() {
         Map<String, Definition> tasks = Map.of("a", daily(1).calendar("bank"));
         assertTrue(assertThrows(IllegalStateException.class, () -> start(tasks)).getMessage().contains("bank"));
-        node.client().putCalendar("bank", List.of(LocalDate.of(2027, 1, 4)));
+        node.client().putCalendar("bank", List.of(LocalDate.of(2027, 1, 4)), LocalDate.of(2100, 12, 31));
         start(tasks);
     }
 }
