@@ -8,6 +8,7 @@ XCRON_BIN=$(realpath -e "${1:?usage: scripts/sdk-java.sh PROGRAM [SPRING_BOOT_VE
 export XCRON_BIN MAVEN_OPTS='-XX:TieredStopAtLevel=1 -XX:+UseSerialGC'
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 export CHECKOUT=$PWD
+source scripts/previous-release.sh
 tools=$(realpath -m "${CARGO_TARGET_DIR:-target}/sdk-java")
 command -v mvn >/dev/null || { echo 'NOT RUN: the Java SDK needs a JDK, 25 or newer, and Maven' && exit; }
 work=$(mktemp -d)
@@ -49,6 +50,7 @@ jar cf "$tools/conformance/app.jar" -C target/classes conformance
 # The examples of the previous release work with the SDK of that release, and compile and work with today's SDK.
 mkdir -p "$work/release/src/sdk/java/app"
 tar -xzf "$CHECKOUT"/tests/releases/*/sdks.tar.gz -C "$work/release"
+follow_upgrade_steps "$work/release"
 cd "$work/release/src/sdk/java/app"
 cp "$work/app/pom.xml" .
 write_examples

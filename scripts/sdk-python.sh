@@ -17,6 +17,7 @@ done
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
 tools=$(realpath -m "${CARGO_TARGET_DIR:-$PWD/target}/sdk-python")
 scripts=$PWD/scripts
+source scripts/previous-release.sh
 cd src/sdk/python
 
 not_run() {
@@ -89,6 +90,7 @@ quick_start=$(realpath ../../../tests/readme/test_quick_start.py)
 # The examples of the previous release work with today's SDK, and with the SDK of that release.
 mkdir "$work/release"
 tar -xzf ../../../tests/releases/*/sdks.tar.gz -C "$work/release"
+follow_upgrade_steps "$work/release"
 release=$work/release/src/sdk/python
 (run_tests release-examples "$release/tests")
 (sdk=$release/src run_tests released "$release/tests")

@@ -11,6 +11,7 @@ for argument; do
 done
 program=$(realpath -e "${arguments[0]:?usage: scripts/sdk-typescript.sh [--renew] PROGRAM}")
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
+source scripts/previous-release.sh
 sdk=$PWD/src/sdk/typescript
 tools=$(realpath -m "${CARGO_TARGET_DIR:-$PWD/target}/sdk-typescript")
 
@@ -97,6 +98,7 @@ wait $types
 release=$work/release
 mkdir "$release"
 tar -xzf "$sdk"/../../../tests/releases/*/sdks.tar.gz -C "$release"
+follow_upgrade_steps "$release"
 cd "$release/src/sdk/typescript"
 # A released SDK cannot change, so its types need no further check.
 tsc --noCheck --declaration false

@@ -130,6 +130,11 @@ round_lost_majority() {
     "$XCRON" recover --as-sole-voter --yes --data "$(data_dir "${nodes[0]}")" >>"$NODES_DIR/bench.log" 2>&1 ||
         give_up "recover fails: $(tail -n 1 "$NODES_DIR/bench.log")"
     start_node "${nodes[0]}"
+    local deadline=$((SECONDS + REST_SECS))
+    until "${HUB[@]}" "$XCRON" cluster resume-runs --api "http://$(api_address "${nodes[0]}")" >>"$NODES_DIR/bench.log" 2>&1; do
+        [ "$SECONDS" -lt "$deadline" ] || give_up "resume-runs fails: $(tail -n 1 "$NODES_DIR/bench.log")"
+        sleep 0.5
+    done
     pause_up_to 20
     for other in "${nodes[@]:1}"; do start_node "$other"; done
     await_rest 3

@@ -11,6 +11,9 @@ pub const PREVIOUS: u16 = RELEASE - 1;
 /// The version of [`PREVIOUS`], for messages.
 pub const PREVIOUS_VERSION: &str = "0.7.0";
 
+/// The first release that stores the `overdue` of an alert rule even if it equals its default.
+pub const STATED_OVERDUE_SINCE: u16 = 8;
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -67,6 +67,7 @@ def a_year_on_the_test_clock():
     days = [date(2025, 1, 1) + DAY * n for n in range(365)]
     calendar = {
         "holidays": [str(day) for day in days if day in real],
+        "valid_until": "2026-12-31",
         "workdays": [str(day) for day in days if day.weekday() > 4 and real.is_working_day(day)],
     }
     with DevNode("2025-01-01T00:00:00+01:00", program=PROGRAM) as node:

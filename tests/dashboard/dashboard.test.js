@@ -239,7 +239,7 @@ test("a new schedule names the run that it cancels, which stays open until it is
   await post("/audit/backfill", { from: "2026-01-01T00:00:00Z", to: "2026-01-02T00:00:00Z" });
   await until("the run waits for a retry", async () => (await api("/v1/tasks/audit")).retrying?.length);
   const page = await open("/tasks/audit/edit");
-  await page.getByLabel("Cron expression", { exact: true }).fill("0 14 * * *");
+  await page.getByLabel("Cron expression", { exact: true }).fill("0 14 * * MON");
   await page.getByRole("button", { name: "Review changes" }).click();
   assert.match(await page.locator("#review").innerText(), /cancels the open run due at 2026-01-01 01:00/);
   await page.getByRole("button", { name: "Save changes" }).click();

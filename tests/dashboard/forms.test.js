@@ -255,7 +255,7 @@ const day = (date) => page.locator(`[name=off][value="${date}"]`);
 const weekday = (name) => page.locator(`[name=weekend][value=${name}]`);
 
 test("days that are clicked after a weekend change are saved", async () => {
-  await api("PUT", "calendars/gulf", {});
+  await api("PUT", "calendars/gulf", { valid_until: "2100-12-31" });
   await open("/calendars/gulf?year=2100");
   await weekday("FRI").check();
   await weekday("SUN").uncheck();

@@ -235,6 +235,15 @@ def three_day_outage(scene: OnTestClock) -> None:
     scene.ledger.repair()
     scene.shop.repair()
     scene.within(
+        2,
+        lambda: require(
+            len(jobs.done) == len(schedules), "a daily job has not caught up"
+        ),
+    )
+
+    # A replaced run has failed, so its job has recovered only three hours later.
+    scene.advance(3 * HOUR)
+    scene.within(
         15,
         lambda: require(
             "all clear" in scene.chat.messages[-1], "there is no all-clear"
@@ -244,7 +253,6 @@ def three_day_outage(scene: OnTestClock) -> None:
         len(scene.chat.messages) <= 20,
         f"the chat was flooded with {len(scene.chat.messages)} messages",
     )
-    require(len(jobs.done) == len(schedules), "a daily job has not caught up")
 
 
 def shop_flaps_for_a_day(scene: OnTestClock) -> None:

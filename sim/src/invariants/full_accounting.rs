@@ -114,8 +114,15 @@ fn overdue(run: &Run<'_>, loads: &Loads<'_>, url: &str, facts: &Facts<'_>, is_bu
     let (_, state) = facts.stored?;
     let healed_us = run.history.healed_us;
     let ended_us = run.history.ended_us;
+    let promised_from = |at_ms: u64| (true_us(at_ms) + LATE_US + WAITS_US).max(healed_us + RECOVERY_US + WAITS_US);
     let is_overdue = |at_ms: u64| {
-        let promised_us = (true_us(at_ms) + LATE_US + WAITS_US).max(healed_us + RECOVERY_US + WAITS_US);
+        // An attempt that would start in an exclusion waits for its end.
+        let end_of_exclusion = |task: &&Task| match task.when {
+            When::Mixed { from, to, .. } if true_us(from * 1_000) <= promised_from(at_ms) => to * 1_000,
+            _ => 0,
+        };
+        let held_until_ms = facts.contents().iter().map(end_of_exclusion).max();
+        let promised_us = promised_from(at_ms.max(held_until_ms.unwrap_or(0)));
         // Two attempts of a task are never made at once, so it may wait for all others.
         let attempted_us = |attempt: &&Attempt| {
             run.end_of(attempt)

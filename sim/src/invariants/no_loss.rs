@@ -147,10 +147,10 @@ fn may_be_passed_over(run: &Run<'_>, facts: &Facts<'_>, task: &Task, due_ms: u64
     if misfire == MisfirePolicy::Skip && !run.is_fault_free(true_us(due_ms).saturating_sub(NEAR_US), promised_us) {
         return true;
     }
-    // A run that is late waits for the end of an exclusion.
+    // A run that a fault or its jitter delays waits for the end of an exclusion.
     if let When::Mixed { from, to, .. } = task.when
         && due_ms < to * 1_000
-        && !run.is_fault_free(true_us(due_ms).saturating_sub(NEAR_US), promised_us)
+        && (task.rules.jitter_secs > 0 || !run.is_fault_free(true_us(due_ms).saturating_sub(NEAR_US), promised_us))
         && true_us(from * 1_000) <= promised_us
     {
         return true;

@@ -47,6 +47,7 @@ pub mod conditions;
 pub mod coverage;
 pub mod event;
 pub mod incidents;
+pub mod loss;
 pub mod message;
 pub mod pacing;
 pub mod paging;

@@ -241,9 +241,6 @@ fn refuse_options_without_condition(when: Option<AlertConditions>) -> Result<(),
     Ok(())
 }
 
-/// The first release that stores `when.overdue` even if it equals its default.
-const STATED_OVERDUE_SINCE: u16 = 8;
-
 impl ApiResource for Rule {
     const NAME: &'static str = "The alert rule's name: 1 to 64 letters, digits and `._:-`.";
     const EXAMPLE: &'static str = "billing-failures";
@@ -270,7 +267,9 @@ impl ApiResource for Rule {
         }
         let mut rule = Self::read(given, request.api.clock.wall_ms())?;
         // A replica of the previous release would store the rule without this mark, and so differ from the others.
-        if rule.when.states_default_overdue() && request.api.cluster.release() < STATED_OVERDUE_SINCE {
+        if rule.when.states_default_overdue()
+            && request.api.cluster.release() < xcron_core::release::STATED_OVERDUE_SINCE
+        {
             rule.when.overdue = None;
         }
 

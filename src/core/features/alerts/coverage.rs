@@ -1,8 +1,8 @@
 //! Decides whether a namespace's own alert rules report a finding. The operator's rule reports all other findings.
 
 use crate::directory::Directory;
+use crate::features::alerts::loss::Loss;
 use crate::features::alerts::rule::Rule;
-use crate::features::overdue::late::Loss;
 use crate::flow::parts_of;
 use xcron_types::health::{FindingKind, HealthFinding};
 use xcron_types::tokens::Scope;

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use crate::directory::Directory;
 use crate::features::alerts::coverage::has_fallback_rule;
 use crate::features::alerts::event;
+use crate::features::alerts::loss::Loss;
 use crate::features::overdue::assess::DEFAULT_OVERDUE_AFTER_MS;
 use crate::features::overdue::findings::matching_rules;
 use crate::features::periods::dates::Dates;
@@ -23,28 +24,6 @@ const KEPT_MS: u64 = 24 * 3_600_000;
 const EPISODE_GAP_MS: u64 = 3_600_000;
 /// Maximum number of findings for each namespace. The oldest makes room for a new one.
 const FINDINGS_MAX: usize = 20;
-
-/// Work that is lost without an open failure.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Loss {
-    SkippedRun,
-    Notification,
-}
-
-impl Loss {
-    fn cause(self) -> &'static str {
-        match self {
-            Self::SkippedRun => "skipped",
-            Self::Notification => "notification_dropped",
-        }
-    }
-
-    /// Whether `finding` reports this kind of loss.
-    pub fn is_reported_by(self, finding: &HealthFinding) -> bool {
-        finding.kind == FindingKind::LostWork && finding.cause.as_deref() == Some(self.cause())
-    }
-}
 
 /// A run that has just ended, or that a receiver has just accepted as a job.
 #[derive(Clone, Copy)]

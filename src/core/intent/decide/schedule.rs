@@ -4,7 +4,7 @@
 use crate::apply::View;
 use crate::features::calendars::waits_for_calendar;
 use crate::features::lost;
-use crate::intent::decide::schedule::daily::DatedSchedule;
+use crate::intent::decide::schedule::dated::DatedSchedule;
 use crate::intent::decide::schedule::position::{SchedulePosition, state_after_passing_next_run};
 use crate::intent::decide::{Decided, Decider, Decision, Undecided, success_response, update_then_decide_again};
 use crate::intent::{Intent, Rejection};
@@ -18,6 +18,7 @@ use xcron_types::failures::OpenRuns;
 use xcron_types::json::malformed;
 
 mod daily;
+mod dated;
 mod position;
 mod warnings;
 

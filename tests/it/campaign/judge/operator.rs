@@ -170,21 +170,16 @@ impl Play {
         self.reach(&format!("{edit:?}"));
         self.reach(&format!("{via:?}"));
         let is_moved = old.first != new.first;
-        let is_same_run =
-            self.report.script.story == Story::Clearing && (old.first - new.first).abs() < TICKS_PER_DAY / 2;
-        if is_moved && is_same_run {
+        if is_moved && self.report.script.story == Story::Clearing {
             self.follow_todays_run(old, new);
         }
-        // The general notes on a write's side effects do not say that today has two runs, or none.
+        // The general notes on a write's side effects do not say that a moved run is dropped.
         let is_noted = items(&response["notes"])
             .iter()
             .any(|note| !note.to_string().contains("his write"));
         let is_order = self.report.script.story == Story::Order;
         if via == Via::Patch("open_runs=cancel") || is_moved && (is_order || via != Via::Patch("open_runs=keep")) {
             self.expected.endings.push((self.now, "updated"));
-        }
-        if is_moved && !is_same_run && !is_noted && self.changes_today(old, new) {
-            self.fail(Fault::NotNoted, "today has two runs now, or none".to_owned());
         }
         // A one-shot whose schedule is sent with a change is due at that time again.
         if is_order && (is_moved || self.next_tick().await == Some(new.first)) {
@@ -195,32 +190,16 @@ impl Play {
         Ok(response)
     }
 
-    /// A daily run that moves by some hours across the present time is left out, or is sent at once.
+    /// A daily run that moves across the present time is not repeated, or keeps its old time. `edits/long/random_moves.rs`
+    /// requires exactly one run.
     fn follow_todays_run(&mut self, old: Definition, new: Definition) {
         let of_day = self.tick() % TICKS_PER_DAY;
         let new_tick = self.tick() - of_day + new.first;
         if old.first <= of_day && of_day < new.first {
             self.expected.waivers.entry(new_tick).or_insert(Waiver::Optional);
         } else if new.first <= of_day && of_day < old.first {
-            self.expected.ask(time_of(new_tick), false);
+            self.expected.ask(time_of(new_tick - new.first + old.first), false);
         }
-    }
-
-    /// Whether a daily run has moved across the present time, on a day that nothing else has changed.
-    fn changes_today(&self, old: Definition, new: Definition) -> bool {
-        let (expected, of_day) = (&self.expected, self.tick() % TICKS_PER_DAY);
-        let midnight = self.tick() - of_day;
-        let so_far: Vec<_> = expected.scheduled.range(time_of(midnight)..).collect();
-        let is_changed = match (old.first <= of_day, new.first <= of_day) {
-            (true, false) => so_far == [(&time_of(midnight + old.first), &true)],
-            (false, true) => so_far.is_empty(),
-            _ => false,
-        };
-        is_changed
-            && self.report.script.story == Story::Clearing
-            && expected.paused_since.is_none()
-            && !expected.is_holiday(midnight)
-            && expected.waivers.range(midnight..).next().is_none()
     }
 
     /// A new schedule governs the future, so it may undo a skip or a touch. But unless the operator knows of it, it must neither drop a

@@ -28,8 +28,6 @@ pub enum Fault {
     Dropped,
     /// No alert counts a loss.
     NotAlerted,
-    /// An edit has doubled or dropped a day without a note.
-    NotNoted,
     /// A run that is not done is no open failure.
     NotOpen,
     /// A failure that is settled is still offered for a redrive.

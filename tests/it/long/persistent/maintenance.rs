@@ -152,15 +152,13 @@ async fn another_pause_moves_the_end() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn deadlines_count_from_an_early_resume_or_from_the_removal_of_the_end() {
-    for verb in ["resume", "pause"] {
-        let outage = Outage::planned("").await;
-        outage.node.advance("1h");
-        outage.node.types(&format!("flow {verb} {}", outage.shop.origin), 0, "");
+async fn deadlines_count_from_an_early_resume() {
+    let outage = Outage::planned("").await;
+    outage.node.advance("1h");
+    outage.node.types(&format!("flow resume {}", outage.shop.origin), 0, "");
 
-        assert_eq!(outage.overdue_after("14m").await, 0, "{verb}");
-        assert_eq!(outage.overdue_after("1m").await, 1, "{verb}");
-    }
+    assert_eq!(outage.overdue_after("14m").await, 0);
+    assert_eq!(outage.overdue_after("1m").await, 1);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -200,7 +198,11 @@ async fn the_misfire_policy_decides_which_held_due_times_run() {
 
     outage.node.advance("2h");
     assert_eq!(outage.done().concat(), "adddd");
-    outage.node.types("check --strict", 0, "no problems");
+    let line = outage.node.types("check", 0, "overdue=0 open_failures=0");
+    assert!(
+        line.contains("b was skipped") && line.contains("c was skipped"),
+        "{line}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -10,48 +10,16 @@ use std::iter::successors;
 use std::ops::Range;
 
 use crate::features::calendars::waits_for_calendar;
-use crate::form::schedule::TIMEZONE_DEFAULT;
 use crate::intent::decide::schedule::ScheduleEdit;
+use crate::intent::decide::schedule::dated::DAY_MS;
 use crate::spent::{is_spent, skip_spent_due_times, spent};
 use crate::task::TaskState;
-use xcron_schedule::{Day, LocalClock, Timetable};
+use xcron_schedule::Day;
 
-const DAY_MS: u64 = 86_400_000;
 /// Zones are up to 26 hours apart, so this many of a new schedule's next due times can be on dates that are over.
 const DUES_BEHIND_MAX: usize = 3;
 /// A due time that is older than this has its month behind it in every zone.
 const MONTH_OVER_MS: u64 = 33 * DAY_MS;
-
-/// A schedule with set times, and the zone in which its due times have their dates.
-pub(super) struct DatedSchedule {
-    timetable: Timetable,
-    /// The timetable without its start and end, which must not make a daily run look like the only one of its month.
-    unbounded: Timetable,
-    clock: LocalClock,
-}
-
-impl DatedSchedule {
-    /// Returns `None` for a timer or a fixed delay.
-    pub(super) fn new(timetable: Option<&Timetable>, zone: Option<&str>) -> Option<Self> {
-        let timetable = timetable.filter(|timetable| timetable.fixed_delay_ms().is_none())?;
-        Some(Self {
-            timetable: timetable.clone(),
-            unbounded: Timetable::new(timetable.rhythm.clone()),
-            clock: LocalClock::new(zone.unwrap_or(TIMEZONE_DEFAULT)).ok()?,
-        })
-    }
-
-    fn midnight_ms(&self, day: i64) -> u64 {
-        self.clock.instant_ms(day.max(0).unsigned_abs() * DAY_MS)
-    }
-
-    fn only_due_time_in(&self, days: &Range<i64>) -> Option<u64> {
-        let end_ms = self.midnight_ms(days.end);
-        let due_ms = (self.unbounded).next_between(self.midnight_ms(days.start).saturating_sub(1), end_ms)?;
-        let is_alone = self.unbounded.next_between(due_ms, end_ms).is_none();
-        (is_alone && self.timetable.has(due_ms)).then_some(due_ms)
-    }
-}
 
 /// The only run of a day, a week or a month, before and after an edit.
 pub(super) struct SameRun {

@@ -986,7 +986,7 @@ export interface paths {
         put?: never;
         /**
          * Pause a flow
-         * @description No new callbacks start; for a target, also those of named flows. Due runs wait until the flow is resumed, or until `until`. Another pause replaces the end.
+         * @description No new callbacks start; for a target, also those of named flows. Due runs wait until the flow is resumed, or until `until`. A paused flow keeps the end and the note that the request omits.
          */
         post: operations["pauseFlow"];
         delete?: never;
@@ -3702,7 +3702,7 @@ export interface components {
             kind: components["schemas"]["FindingKind"];
             /** @description The finding in English. The wording may change. */
             message: string;
-            /** @description The name of the channel, calendar, flow or node, or the key of a transactional timer. */
+            /** @description The name of the channel, calendar, flow or node, the key of a transactional timer, or the first task that lost work. */
             name?: string | null;
             /** @description The affected namespace. Omitted for a finding about the whole cluster. */
             namespace?: string | null;
@@ -4459,7 +4459,7 @@ export interface components {
             note?: string | null;
             /**
              * Format: date-time
-             * @description When the task resumes automatically. By default it stays paused until it is resumed.
+             * @description When the task resumes automatically. By default it stays paused until it is resumed, or until its current pause ends.
              */
             until?: string | null;
         };
@@ -6586,6 +6586,11 @@ export interface operations {
                  * @example shop
                  */
                 owner?: string;
+                /**
+                 * @description Marks the copy of a stored resource, which may be what a new one may not, such as a calendar with holidays and without `valid_until`.
+                 * @example true
+                 */
+                imported?: boolean;
             };
             header?: never;
             path: {
@@ -7282,6 +7287,11 @@ export interface operations {
                  * @example shop
                  */
                 owner?: string;
+                /**
+                 * @description Marks the copy of a stored resource, which may be what a new one may not, such as a calendar with holidays and without `valid_until`.
+                 * @example true
+                 */
+                imported?: boolean;
             };
             header?: never;
             path: {
@@ -7638,6 +7648,11 @@ export interface operations {
                  * @example shop
                  */
                 owner?: string;
+                /**
+                 * @description Marks the copy of a stored resource, which may be what a new one may not, such as a calendar with holidays and without `valid_until`.
+                 * @example true
+                 */
+                imported?: boolean;
             };
             header?: never;
             path: {

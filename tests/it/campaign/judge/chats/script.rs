@@ -116,7 +116,10 @@ impl Settings {
         };
         for number in 1..=jobs {
             let schedule = json!({"every": every, "anchor": due(number * spacing)});
-            tasks.push((format!("job-{number:02}"), task(Target::Ledger, schedule)));
+            // The law takes every failed run for unfinished work.
+            let mut job = task(Target::Ledger, schedule);
+            job["misfire"] = json!({"policy": "all"});
+            tasks.push((format!("job-{number:02}"), job));
         }
         tasks
     }

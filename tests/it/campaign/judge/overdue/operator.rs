@@ -65,6 +65,10 @@ impl Operator {
                 }
                 _ => definition["overlap"] = json!("allow"),
             }
+            // The law takes every failed run for unfinished work.
+            if task == Task::Report {
+                definition["misfire"] = json!({"policy": "all"});
+            }
             if settings.job_mins.is_some() && matches!(task, Task::Clearing | Task::Price) {
                 definition["callback"]["completion"] = json!({"timeout": format!("{JOB_TIMEOUT:#}")});
             }

@@ -184,7 +184,8 @@ class PauseRequest(TypedDict):
     note: NotRequired[str | None]
     """The reason for the pause."""
     until: NotRequired[str | datetime | None]
-    """When the task resumes automatically. By default it stays paused until it is resumed."""
+    """When the task resumes automatically. By default it stays paused until it is resumed, or until its current
+    pause ends."""
 
 
 class Progress(TypedDict):
