@@ -62,7 +62,7 @@ fn a_first_run_keeps_its_old_time_if_the_new_one_has_passed() {
     let mut leader = daily();
     leader.now_ms = 5 * MINUTE;
 
-    leader.edit("0 0 * * *");
+    leader.edit("1 0 * * *");
 
     assert_eq!(leader.state().next_due_ms, Some(DUE));
 }
