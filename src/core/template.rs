@@ -122,7 +122,10 @@ fn render_text(template: &str, context: EscapeContext, values: &Values<'_>) -> S
 /// The time that the callback computes from `due_ms` by business days, with the calendar that was in force at
 /// `calendar_ms`. `None` if it has no such placeholder.
 pub(crate) fn business_time(definition: &Definition, due_ms: u64, calendar_ms: u64) -> Option<String> {
-    let calendar = calendar_as_of(definition, calendar_ms).filter(|_| definition.callback.is_template())?;
+    if !definition.callback.is_template() {
+        return None;
+    }
+    let calendar = calendar_as_of(definition, calendar_ms)?;
 
     let mut shifts = None;
     for_each_text(&definition.callback, |_, _, text| {

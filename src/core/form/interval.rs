@@ -10,7 +10,7 @@ use xcron_schedule::{Cron, LocalClock, LocalStep, Rhythm, Seed, Series, Timetabl
 use xcron_types::instant::Written;
 use xcron_types::json::{Duration, Fault, Interval, Invalid, ScheduleTime};
 
-/// What a request says of the time from which its interval counts.
+/// The start of an interval, as the request states it in `anchor` or `start_at`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TypedStart {
     Omitted,

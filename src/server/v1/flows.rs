@@ -233,7 +233,8 @@ async fn pause(
     }
 
     let call = caller.call(known(&api)?, api, name);
-    let (directory, key) = (&call.directory, call.resource_key());
+    let directory = &call.directory;
+    let key = call.resource_key();
     let until = until.or(directory.flow_pause_end_ms(&key, at_ms).map(Timestamp::from_millis));
     let note = note.or_else(|| Some(directory.flow_pause(&key, at_ms)?.note));
     let pause = flow::FlowPause {

@@ -87,12 +87,15 @@ impl<V: View> Decider<'_, V> {
         // A task that is paused already keeps the end and the note that the request does not name.
         let current = state.pause.as_ref();
         let current = current.filter(|pause| pause.until_ms.is_none_or(|until_ms| until_ms > self.at.now_ms));
-        let kept_note = current.filter(|_| note.is_empty()).map(|pause| pause.note.as_str());
+        let note = match current {
+            Some(pause) if note.is_empty() => pause.note.as_str(),
+            _ => note,
+        };
         let op = Op::Pause(Pause {
             key: self.key,
             revision: state.revision,
             until_ms: until_ms.or(current.and_then(|pause| pause.until_ms)),
-            note: kept_note.unwrap_or(note).to_owned(),
+            note: note.to_owned(),
             stamp: self.idempotency_stamp(),
         });
         Ok(Decision::Propose(op, success_response(state.revision)))

@@ -90,8 +90,10 @@ impl ScheduleEdit<'_> {
 
     /// The new schedule's due times whose runs are skipped or have taken place, and that are not marked yet.
     pub(super) fn newly_spent_due_times(&self) -> Vec<u64> {
-        let has_due_time = self.new_first_due_ms != TaskState::NO_DUE;
-        let Some((old, new)) = self.dated_schedules.as_ref().filter(|_| has_due_time) else {
+        if self.new_first_due_ms == TaskState::NO_DUE {
+            return Vec::new();
+        }
+        let Some((old, new)) = &self.dated_schedules else {
             return Vec::new();
         };
         let upcoming_day = self
@@ -132,7 +134,11 @@ impl ScheduleEdit<'_> {
     /// If its new time has passed, the run keeps its old time. That time must still have the run's date in the new
     /// zone, because the callback may name it. So the run comes no later than the last second of that date.
     pub(super) fn due_time_of_upcoming_run(&self) -> Option<u64> {
-        let (old, new) = self.dated_schedules.as_ref().filter(|_| !self.has_period)?;
+        if self.has_period {
+            return None;
+        }
+
+        let (old, new) = self.dated_schedules.as_ref()?;
         let old_ms = self.upcoming_old_ms().filter(|old_ms| *old_ms > self.now_ms)?;
         let run = self.same_run_at(old_ms)?;
         if run.new_ms >= self.new_first_due_ms {
