@@ -9,8 +9,9 @@ import {
   type XcronError,
 } from "./errors.js";
 import { UNSCOPED } from "./generated/routes.js";
+import { type Exchange, type HttpRequest, type HttpResponse, startExchange } from "./transport.js";
 import type { Problem } from "./types.js";
-import { atLeast, backoff, baseUrls, decode, endsWithin, isRecord, parseJson, readBody, sleep } from "./util.js";
+import { atLeast, backoff, baseUrls, decode, endsWithin, isRecord, parseJson, sleep } from "./util.js";
 
 export interface ClientOptions {
   /** The URL of one node, or several, as a list or with commas. Default: `XCRON_API`, or `http://127.0.0.1:8000`. */
@@ -30,7 +31,7 @@ export interface ClientOptions {
   maxResponseBytes?: number | undefined;
   /**
    * Whether concurrent calls are combined into batch requests. `true` batches deletes, and creates that have an id.
-   * `false` never batches. By default, only such creates are batched, and only while many are in progress, unless the
+   * `false` never batches. By default, only such creates are batched, and only while three or more are in progress, unless the
    * client has its own `fetch`, a shorter timeout or no retries.
    *
    * `false` also makes all calls independent, so concurrent writes to one task can apply in any order. In edge
@@ -143,7 +144,7 @@ export class Sender {
   ): Promise<T> {
     const { signal, safety = method === "GET" ? "read" : "unsafe" } = options;
     const target = this.#target(method, path, options);
-    const { init, key } = this.#prepare(method, options);
+    const { request, key } = this.#prepare(method, options);
     const retriesMax = atLeast(0, "retries", options.retries ?? this.#retries);
     const limitMs = Math.min(atLeast(1, "timeoutMs", options.timeoutMs ?? this.#timeoutMs), TIMER_MAX_MS);
     let index = failure?.endpoint ?? this.#current;
@@ -163,7 +164,7 @@ export class Sender {
         // Reload the endpoint, because the earlier writes may have failed over to another node.
         index = this.#current;
       }
-      const result = failure ?? (await this.#attempt(this.endpoints[index] ?? "", target, init, leftMs, options));
+      const result = failure ?? (await this.#attempt(this.endpoints[index] ?? "", target, request, leftMs, options));
       failure = undefined;
       if ("value" in result) return isUnknown && afterDoubt ? afterDoubt(result.value as T) : (result.value as T);
       // Once an attempt may have been applied, the outcome stays unknown, even if a later attempt is rejected.
@@ -187,66 +188,76 @@ export class Sender {
 
   /** Sends a batch once, without retries. After a failure, each call in the batch retries through `send`. */
   async postOnce(path: string, body: Serialized): Promise<{ value: unknown } | Failure> {
-    const [endpoint, target] = [this.#current, this.#target("POST", path, {})];
-    // With any other values of `redirect` and `window`, `fetch` copies the request and its body in case it must resend
-    // them.
-    const init: RequestInit = { ...this.#prepare("POST", { body }).init, redirect: "error", window: null };
-    return { ...(await this.#attempt(this.endpoints[endpoint] ?? "", target, init, this.#timeoutMs, {})), endpoint };
+    const endpoint = this.#current;
+    const target = this.#target("POST", path, {});
+    const request = { ...this.#prepare("POST", { body }).request, mayFailOnRedirect: true };
+
+    const result = await this.#attempt(this.endpoints[endpoint] ?? "", target, request, this.#timeoutMs, {});
+    return "value" in result ? result : { ...result, endpoint };
   }
 
   #target(method: Method, path: string, options: RequestOptions): string {
     // Without a leading slash, the path would extend the host name, and the token could go to another host.
     if (!/^\/[^?#]*$/.test(path)) throw new TypeError("a path starts with a slash; pass parameters in `query`");
-    const namespace = UNSCOPED_ROUTE.test(`${method} ${path}`) ? undefined : this.#options.namespace;
-    const query = { ...options.query, namespace: options.query?.namespace ?? options.namespace ?? namespace };
-    const pairs = Object.entries(query).flatMap(([name, values]) =>
-      values == null ? [] : [values].flat().map((value) => `${name}=${encodeURIComponent(value)}`),
-    );
+
+    const pairs: string[] = [];
+    const add = (name: string, values: Scalar | readonly Scalar[] | null | undefined): void => {
+      if (values == null) return;
+      for (const value of [values].flat()) pairs.push(`${name}=${encodeURIComponent(value)}`);
+    };
+    for (const [name, values] of Object.entries(options.query ?? {})) {
+      if (name !== "namespace") add(name, values);
+    }
+
+    const usesOwnNamespace = this.#options.namespace !== undefined && !UNSCOPED_ROUTE.test(`${method} ${path}`);
+    add("namespace", options.query?.namespace ?? options.namespace ?? (usesOwnNamespace ? this.#options.namespace : undefined));
     return pairs.length > 0 ? `${path}?${pairs.join("&")}` : path;
   }
 
   /** Builds the request once for all attempts, because an idempotency key deduplicates only identical requests. */
-  #prepare(method: Method, options: RequestOptions): { init: RequestInit; key: string } {
-    const headers = new Headers(options.headers);
+  #prepare(method: Method, options: RequestOptions): { request: HttpRequest; key: string } {
     const given = options.body;
     const body = given === undefined ? null : given instanceof Serialized ? given.json : JSON.stringify(given);
     if (body !== null && method === "GET") throw new TypeError("a GET request has no body");
-    const key = options.idempotencyKey ?? headers.get("idempotency-key") ?? crypto.randomUUID();
-    if (method !== "GET") headers.set("idempotency-key", key);
-    if (body !== null) headers.set("content-type", "application/json");
-    if (this.#options.token) headers.set("authorization", `Bearer ${this.#options.token}`);
-    // Next.js caches the responses of `fetch` unless it is told not to.
-    const init = { method, headers, body, redirect: "manual", cache: "no-store" } as const;
-    return { init, key };
+
+    const headers = checkedHeaders(options);
+    const key = headers["idempotency-key"] ?? crypto.randomUUID();
+    if (method !== "GET") headers["idempotency-key"] = key;
+    if (body !== null) headers["content-type"] = "application/json";
+    if (this.#options.token) headers.authorization = `Bearer ${this.#options.token}`;
+    return { request: { method, headers, body }, key };
   }
 
   async #attempt(
     endpoint: string,
     target: string,
-    init: RequestInit,
+    request: HttpRequest,
     limitMs: number,
     { signal, responseType = "json" }: RequestOptions,
   ): Promise<{ value: unknown } | Failure> {
-    const controller = new AbortController();
-    const abort = (): void => controller.abort(signal?.reason);
-    const timer = setTimeout(() => controller.abort(new Error(`timed out after ${limitMs} ms`)), limitMs);
+    let exchange: Exchange | undefined;
+    const abort = (): void => exchange?.abort(signal?.reason);
+    const timer = setTimeout(() => exchange?.abort(new Error(`timed out after ${limitMs} ms`)), limitMs);
     signal?.addEventListener("abort", abort);
     try {
-      const response = await (this.#options.fetch ?? fetch)(endpoint + target, { ...init, signal: controller.signal });
-      const chunks = response.body instanceof ReadableStream ? untilAborted(response.body, controller.signal) : response.body;
-      const body = await readBody(chunks, this.#maxBytes);
+      exchange = startExchange(endpoint + target, request, this.#maxBytes, this.#options.fetch);
+      // A custom `fetch` may have aborted the signal before it returned.
+      if (signal?.aborted) abort();
+
+      const response = await exchange.response;
+      const { body } = response;
       if (!body) {
         const error = new NoResponseError(`the response of ${endpoint} exceeds ${this.#maxBytes} bytes`);
         return { error, mayBeApplied: true, maySucceedLater: false, isNodeFault: false };
       }
-      if (!response.ok) return refusal(response, body);
+      if (!isSuccess(response.status)) return refusal(response, body);
       const value = responseType === "json" ? parseJson(body) : responseType === "text" ? decode(body) : body;
       return value === undefined ? refusal(response, body) : { value };
     } catch (cause) {
       // Errors name only the endpoint, because the path of a long job's report URL contains a secret token.
       const reason = isRecord(cause) ? (cause.cause ?? cause) : cause;
       // Node.js reports a redirect in these words under `redirect: "error"`, without its status.
-      if (init.redirect === "error" && isRecord(reason) && reason.message === "unexpected redirect") {
+      if (request.mayFailOnRedirect && isRecord(reason) && reason.message === "unexpected redirect") {
         const error = new NoResponseError(`${endpoint} redirected the request`, { cause });
         return { error, mayBeApplied: false, maySucceedLater: false, isNodeFault: false };
       }
@@ -262,24 +273,17 @@ export class Sender {
   }
 }
 
-/**
- * Yields a response's chunks, and throws once `signal` aborts. Passing the signal to `fetch` is not enough: under
- * `redirect: "error"`, Node.js 20 can garbage-collect its listener after the headers have arrived.
- */
-async function* untilAborted(body: ReadableStream<Uint8Array>, signal: AbortSignal): AsyncIterable<Uint8Array> {
-  const reader = body.getReader();
-  const cancel = (): void => void reader.cancel().catch(() => undefined);
-  signal.addEventListener("abort", cancel);
-  try {
-    while (!signal.aborted) {
-      const { done, value } = await reader.read();
-      if (done) break;
-      yield value;
-    }
-    signal.throwIfAborted();
-  } finally {
-    cancel();
-  }
+/** Returns the caller's headers with names in lower case. Throws a `TypeError` for one that cannot be sent. */
+function checkedHeaders({ headers, idempotencyKey }: RequestOptions): Record<string, string> {
+  if (headers === undefined && idempotencyKey === undefined) return {};
+
+  const checked = new Headers(headers);
+  if (idempotencyKey != null) checked.set("idempotency-key", idempotencyKey);
+  return Object.fromEntries(checked);
+}
+
+function isSuccess(status: number): boolean {
+  return status >= 200 && status < 300;
 }
 
 function stillWaiting(limitMs: number): Failure {
@@ -287,16 +291,16 @@ function stillWaiting(limitMs: number): Failure {
   return { error, mayBeApplied: false, maySucceedLater: true, isNodeFault: false, retryAfterMs: 0 };
 }
 
-/** Whether the error proves that the request was never sent. `fetch` does not report that directly. */
+/** Whether the error proves that the request was never sent. No HTTP library reports that directly. */
 function neverConnected(reason: unknown): boolean {
   if (!isRecord(reason)) return false;
   if (Array.isArray(reason.errors)) return reason.errors.length > 0 && reason.errors.every(neverConnected);
   return reason.syscall === "connect" || reason.syscall === "getaddrinfo" || NO_CONNECTION.test(String(reason.code));
 }
 
-function refusal({ ok, status, headers }: Response, body: Uint8Array): Failure {
+function refusal({ status, retryAfter }: HttpResponse, body: Uint8Array): Failure {
   // Nodes send Retry-After in seconds, never as a date.
-  const seconds = /^\d+$/.exec(headers.get("retry-after") ?? "");
+  const seconds = /^\d+$/.exec(retryAfter ?? "");
   const retryAfterMs = seconds ? Number(seconds[0]) * 1_000 : undefined;
   const problem = parseJson(body);
   if (isProblem(problem)) {
@@ -311,7 +315,7 @@ function refusal({ ok, status, headers }: Response, body: Uint8Array): Failure {
   return {
     error: new UnexpectedResponseError(status, decode(body), retryAfterMs),
     // A proxy may return an error even though the node applied the request.
-    mayBeApplied: ok || status >= 500 || status === 408,
+    mayBeApplied: isSuccess(status) || status >= 500 || status === 408,
     maySucceedLater: status >= 500 || status === 408 || status === 429,
     isNodeFault: status >= 500,
     retryAfterMs,

@@ -29,8 +29,8 @@ interface Waiting {
 }
 
 const ROUTE = "/v1/tasks:batch";
-/** Automatic batching starts above this many concurrent creates. Up to then, separate requests have lower latency. */
-const ALONE_MAX = 8;
+/** Automatic batching starts above this many concurrent creates. Up to then, a batch would save little. */
+const ALONE_MAX = 2;
 /**
  * Once this many batches are in flight, further calls are queued until their batch is full or `GATHER_MS` has passed.
  */
@@ -87,15 +87,11 @@ export class Sharing {
     const isShareable = item.json.length <= ITEM_LENGTH_MAX && (this.#isExplicit || !item.isDelete);
     if (isShareable) this.#shareableCalls++;
     try {
-      const isShared = isShareable && (this.#isExplicit || this.#isWorthSharing());
+      const isShared = isShareable && (this.#isExplicit || performance.now() >= this.#blockedUntilMs);
       return await (isShared ? this.#share(item, alone) : alone({}));
     } finally {
       if (isShareable) this.#shareableCalls--;
     }
-  }
-
-  #isWorthSharing(): boolean {
-    return this.#shareableCalls > ALONE_MAX && performance.now() >= this.#blockedUntilMs;
   }
 
   #share<T>(item: Item<T>, alone: (state: CallState) => Promise<T>): Promise<T> {
@@ -114,6 +110,11 @@ export class Sharing {
 
   /** Sends the batches that are ready, and starts a timer that sends any remaining calls after `GATHER_MS`. */
   #flushOrGather(isOverdue = false): void {
+    // The calls are counted here rather than as each is made, so that the first calls of a tick join its batch too.
+    if (!this.#isExplicit && this.#shareableCalls <= ALONE_MAX) {
+      for (const { resolve } of this.#waiting.splice(0)) resolve({ alone: {} });
+    }
+
     // Split the calls evenly, so that the node works on one batch while this process prepares the next.
     const fullItems = Math.min(Math.max(Math.ceil(this.#shareableCalls / IN_FLIGHT), FULL_ITEMS_MIN), FULL_ITEMS_MAX);
     while (this.#waiting.length > 0) {

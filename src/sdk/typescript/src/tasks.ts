@@ -68,7 +68,9 @@ export class Tasks {
       return this.#write(task.id, "POST", "/v1/tasks", task, options);
     }
     const json = JSON.stringify(task);
-    return this.#writeOrShare(task.id, (state) => this.#send("POST", "/v1/tasks", new Serialized(json), {}, state), {
+    const alone = (state: CallState): Promise<unknown> =>
+      this.#sender.send("POST", "/v1/tasks", { body: new Serialized(json), safety: "idempotent" }, state);
+    return this.#writeOrShare(task.id, alone, {
       json,
       isDelete: false,
       response: ({ id, revision, finished, notes }) => ({ id, revision, ...(finished && { finished }), ...(notes && { notes }) }),

@@ -9,7 +9,6 @@ import { eventually, gate, problem, refused, reset, sharedNode } from "./support
 const node = sharedNode();
 const realFetch = fetch;
 const task = (id: string) => ({ id, schedule: { after: "1h" }, callback: { url: "http://127.0.0.1:9000/" } });
-/** The first eight concurrent creates travel alone, so the last two of these share a request. */
 const IDS = Array.from({ length: 10 }, (_, number) => `o${number}`);
 const CREATED = IDS.map((id) => ({ id, revision: 1 }));
 
@@ -30,11 +29,37 @@ function connect(onBatch = pass, options: ClientOptions = {}, onSingle = pass) {
   return { tasks, sent, createAll: () => IDS.map((id) => tasks.create(task(id))) };
 }
 
-test("creates beyond eight share a request, and deletes never do", async () => {
+test.for([
+  { callers: 1, expected: { batches: 0, singles: 1 } },
+  { callers: 2, expected: { batches: 0, singles: 2 } },
+  { callers: 3, expected: { batches: 1, singles: 0 } },
+])("$callers concurrent creates are sent as $expected", async ({ callers, expected }) => {
+  const { tasks, sent } = connect();
+  await Promise.all(IDS.slice(0, callers).map((id) => tasks.create(task(id))));
+  expect(sent).toEqual(expected);
+});
+
+test("a lone create is sent without a timer", async () => {
+  const { tasks } = connect(pass, {}, () => Response.json(CREATED[0]));
+  vi.useFakeTimers();
+  onTestFinished(() => void vi.useRealTimers());
+  expect(await tasks.create(task("o0"))).toEqual(CREATED[0]);
+});
+
+test("callers that create in a loop keep sharing", async () => {
+  const { tasks, sent } = connect();
+  const caller = async (id: string) => {
+    for (let round = 0; round < 3; round++) await tasks.create(task(`${id}-${round}`));
+  };
+  await Promise.all(IDS.slice(0, 4).map(caller));
+  expect(sent).toEqual({ batches: 3, singles: 0 });
+});
+
+test("concurrent creates share a request, and deletes never do", async () => {
   const { tasks, sent, createAll } = connect();
   expect(await Promise.all(createAll())).toStrictEqual(CREATED);
   await Promise.all(IDS.map((id) => tasks.delete(id)));
-  expect(sent).toEqual({ batches: 1, singles: 18 });
+  expect(sent).toEqual({ batches: 1, singles: 10 });
 });
 
 test.for<ClientOptions>([{ shareRequests: false }, { retries: 0 }, { timeoutMs: 9_999 }, { fetch: (url, init) => fetch(url, init) }])(
@@ -86,7 +111,7 @@ test("a batch whose response stalls times out, even if fetch ignores the signal"
 
 test("a create whose item has an unknown outcome is retried", async () => {
   const item = { problem: await problem(504, "unknown", "later").json() };
-  const { sent, createAll } = connect(() => Response.json({ results: [item, item] }));
+  const { sent, createAll } = connect(() => Response.json({ results: IDS.map(() => item) }));
   expect(await Promise.all(createAll())).toEqual(CREATED);
   expect(sent).toEqual({ batches: 1, singles: 10 });
 });
@@ -95,19 +120,19 @@ test("under a rate limit, the shared request counts as each call's first attempt
   const limited = () => problem(429, "not_done", "later", { "retry-after": "0" });
   const { sent, createAll } = connect(limited, { retries: 1 }, limited);
   expect(await Promise.allSettled(createAll())).toMatchObject(IDS.map(() => ({ reason: { status: 429, retryAfterMs: 0 } })));
-  expect(sent).toEqual({ batches: 1, singles: 8 * 2 + 2 });
+  expect(sent).toEqual({ batches: 1, singles: 10 });
 });
 
 test("the calls of a batch move on from a dead node, and keep sharing", async () => {
   const { sent, createAll } = connect(pass, { endpoints: ["http://127.0.0.2:9", node.url] });
   for (let round = 0; round < 2; round++) expect(await Promise.all(createAll())).toEqual(CREATED);
-  expect(sent).toEqual({ batches: 2, singles: 8 * 2 + 2 + 8 });
+  expect(sent).toEqual({ batches: 2, singles: 10 });
 });
 
 test("a create with a period keeps its own request", async () => {
   const { tasks, sent, createAll } = connect();
   await Promise.all([...createAll(), tasks.create({ ...task("daily"), schedule: { cron: "0 1 * * *" }, period: { unit: "day" } })]);
-  expect(sent).toEqual({ batches: 1, singles: 9 });
+  expect(sent).toEqual({ batches: 1, singles: 1 });
 });
 
 test.for([undefined, true])("a write behind a shared create keeps its order, timeout and signal (%s)", async (shareRequests) => {
