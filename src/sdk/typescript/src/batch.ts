@@ -1,4 +1,5 @@
 // Calls the handler for as many runs of a batch as can finish before xcron's request times out.
+import type { HeaderReader } from "./headers.js";
 import type { Run } from "./run.js";
 import { endsWithin } from "./util.js";
 
@@ -12,7 +13,7 @@ const RESPONSE_SHARE = 0.9;
 const TIMEOUT_MAX_MS = 600_000;
 
 /** How long xcron waits for the response to a batch. */
-export function timeoutOf(headers: Headers): number {
+export function timeoutOf(headers: HeaderReader): number {
   return Math.min(Number(headers.get("xcron-timeout")) * 1_000 || Infinity, TIMEOUT_MAX_MS);
 }
 

@@ -1,6 +1,6 @@
 // SHA-256 and its HMAC. Node's own module is used where it exists, because Web Crypto sends each call to another thread.
 import type * as NodeCrypto from "node:crypto";
-import { encode } from "./util.js";
+import { concat, encode } from "./util.js";
 
 const HMAC = { name: "HMAC", hash: "SHA-256" };
 
@@ -19,21 +19,28 @@ export async function digest(text: string): Promise<string> {
   return hash.getBigUint64(0).toString(16).padStart(16, "0");
 }
 
-/** Whether one of the signatures is the HMAC of `signed`. Compares in constant time, which prevents timing attacks. */
-export async function hasValidHmac(
-  secret: Uint8Array<ArrayBuffer>,
-  signed: Uint8Array<ArrayBuffer>,
-  signatures: Uint8Array<ArrayBuffer>[],
-): Promise<boolean> {
+/** Returns the HMAC of `prefix` followed by `body`, in base64. Only Web Crypto makes the result a promise. */
+export type Signer = (prefix: string, body: Uint8Array) => string | Promise<string>;
+
+export function createSigner(secret: Uint8Array<ArrayBuffer>): Signer {
   const node = nodeCrypto();
   if (node) {
-    const expected = node.createHmac("sha256", secret).update(signed).digest();
-    return signatures.some((given) => given.length === expected.length && node.timingSafeEqual(given, expected));
+    const key = node.createSecretKey(secret);
+    return (prefix, body) => node.createHmac("sha256", key).update(prefix).update(body).digest("base64");
   }
 
-  const key = await crypto.subtle.importKey("raw", secret, HMAC, false, ["verify"]);
-  for (const signature of signatures) {
-    if (await crypto.subtle.verify(HMAC, key, signature, signed)) return true;
-  }
-  return false;
+  return async (prefix, body) => {
+    const key = await crypto.subtle.importKey("raw", secret, HMAC, false, ["sign"]);
+    const signature = await crypto.subtle.sign(HMAC, key, concat([encode(prefix), body]));
+    return btoa(String.fromCharCode(...new Uint8Array(signature)));
+  };
+}
+
+/** Compares in a time that does not depend on where the texts differ, which prevents timing attacks. */
+export function isEqualInConstantTime(given: string, expected: string): boolean {
+  if (given.length !== expected.length) return false;
+
+  let difference = 0;
+  for (let index = 0; index < expected.length; index++) difference |= given.charCodeAt(index) ^ expected.charCodeAt(index);
+  return difference === 0;
 }

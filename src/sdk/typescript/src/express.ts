@@ -1,5 +1,6 @@
-import type { IncomingMessage, ServerResponse } from "node:http";
-import { BODY_BYTES_MAX, type Endpoint, TOO_LARGE } from "./receiver.js";
+import type { IncomingHttpHeaders, IncomingMessage, ServerResponse } from "node:http";
+import { type HeaderReader, isReceiverEndpoint } from "./headers.js";
+import { BODY_BYTES_MAX, type Endpoint, type Reply, TOO_LARGE } from "./receiver.js";
 import { concat } from "./util.js";
 
 /** `express.raw()` leaves the bytes in `body`; NestJS and Firebase keep them in `rawBody`. */
@@ -18,19 +19,36 @@ export function expressHandler(endpoint: Endpoint): ExpressHandler {
 }
 
 async function serve(endpoint: Endpoint, request: Incoming, response: ServerResponse): Promise<void> {
-  const headers = new Headers();
-  for (const [name, value] of Object.entries(request.headers)) {
-    if (typeof value === "string" && !name.startsWith(":")) headers.set(name, value);
-  }
   const body = await bytesOf(request);
-  const reply = body ? await endpoint(headers, body) : TOO_LARGE;
+  const reply = body ? await call(endpoint, request.headers, body) : TOO_LARGE;
 
-  response.writeHead(reply.status, { ...reply.headers, "content-type": "application/json" }).end(reply.body);
+  // Without a length, the response would be chunked, which takes several writes.
+  const headers = { "content-type": "application/json", "content-length": Buffer.byteLength(reply.body) };
+  response.writeHead(reply.status, reply.headers ? { ...reply.headers, ...headers } : headers).end(reply.body);
 }
 
-async function bytesOf(request: Incoming): Promise<Uint8Array | undefined> {
-  const kept = [request.rawBody, request.body].find((body) => body instanceof Uint8Array);
-  if (kept) return kept;
+function call(endpoint: Endpoint, incoming: IncomingHttpHeaders, body: Uint8Array): Promise<Reply> {
+  if (isReceiverEndpoint(endpoint)) return endpoint(new IncomingHeaderReader(incoming), body);
+
+  const headers = new Headers();
+  for (const [name, value] of Object.entries(incoming)) {
+    if (typeof value === "string" && !name.startsWith(":")) headers.set(name, value);
+  }
+  return endpoint(headers, body);
+}
+
+class IncomingHeaderReader implements HeaderReader {
+  constructor(readonly incoming: IncomingHttpHeaders) {}
+
+  get(name: string): string | null {
+    const value = this.incoming[name];
+    return typeof value === "string" ? value : null;
+  }
+}
+
+function bytesOf(request: Incoming): Uint8Array | Promise<Uint8Array | undefined> {
+  if (request.rawBody instanceof Uint8Array) return request.rawBody;
+  if (request.body instanceof Uint8Array) return request.body;
   if (request.readableDidRead) {
     const remedy = "mount this route before express.json(), or in NestJS set `rawBody: true`";
     throw new Error(`a parser has consumed the bytes that xcron signed: ${remedy}`);
@@ -54,11 +72,18 @@ function readRequest(request: Incoming): Promise<Uint8Array | undefined> {
       if (size <= BODY_BYTES_MAX) parts.push(chunk);
       else resolve(undefined);
     });
-    request.on("end", () => resolve(concat(parts)));
+    request.on("end", () => resolve(joined(parts)));
     request.on("error", reject);
     request.on("close", () => {
       if (!request.readableEnded) onAbort();
     });
     request.resume();
   });
+}
+
+/** Avoids the copy for a body of one chunk, unless `rawBody.buffer` would then expose other bytes. */
+function joined(parts: Uint8Array[]): Uint8Array {
+  const [first] = parts;
+  const isWhole = parts.length === 1 && first !== undefined && first.length === first.buffer.byteLength;
+  return isWhole ? new Uint8Array(first.buffer) : concat(parts);
 }

@@ -5,6 +5,7 @@
 // For example, if two processes get the same callback, both send a claim, and only the winner calls its handler.
 import { instance, stackTrace, summary } from "./diagnosis.js";
 import { describe, RejectedError, throwIfErrorResponse, UnexpectedResponseError, XcronError } from "./errors.js";
+import type { HeaderReader } from "./headers.js";
 import { createLog, type OnLog, type RunLog } from "./log.js";
 import { JobOutput } from "./output.js";
 import type { Run } from "./run.js";
@@ -60,7 +61,7 @@ const REPORT_TIMEOUT_MS = RETRY_INTERVAL_MAX_MS - PROGRESS_MS;
 const WEEK_MS = 7 * 24 * 3_600_000;
 
 /** Reads a job's report headers. Returns `undefined` if the report URL is missing or belongs to another run. */
-export function parseReportSettings(headers: Headers, run: Run): ReportSettings | undefined {
+export function parseReportSettings(headers: HeaderReader, run: Run): ReportSettings | undefined {
   // Restrict the characters, so that a forged URL cannot send reports to another API route.
   const [path, id] = /\/v1\/reports\/([\w-]+)\.[\w.-]+$/.exec(headers.get("xcron-report-url") ?? "") ?? [];
   if (path === undefined || id !== run.id) return undefined;

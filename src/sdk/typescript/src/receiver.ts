@@ -2,6 +2,7 @@
 import { runBatch, timeoutOf } from "./batch.js";
 import { summary } from "./diagnosis.js";
 import { describe, hasRemedy, throwIfErrorResponse } from "./errors.js";
+import { type HeaderReader, markAsReceiverEndpoint, type ReceiverEndpoint } from "./headers.js";
 import { type Job, type JobHandler, parseReportSettings, Reporter, RunningJob, type ReportSettings } from "./job.js";
 import { createLog, type OnLog, type RunLog, withLog } from "./log.js";
 import { isUnprovenTest, parseBatch, parseRun, type Run } from "./run.js";
@@ -21,7 +22,10 @@ interface Settings {
    * are not signed. Default: `XCRON_API`.
    */
   reportOrigins?: string | readonly string[] | undefined;
-  /** How many runs of one batch are handled at once. Default: 16. */
+  /**
+   * How many runs of one batch are handled at once. Default: 256, which is as many as xcron would send in single
+   * requests, and 16 for transactional timers.
+   */
   batchConcurrency?: number | undefined;
   /** Gets the errors of handlers, the store and reports. Default: `console.error`. */
   onError?: ((error: unknown, run: Run) => void) | undefined;
@@ -84,6 +88,9 @@ export const BODY_BYTES_MAX = 4 << 20;
  * run). If the claim is refused in that time, the response is an error, which shows in the run's history.
  */
 const CLAIM_WAIT_MAX_MS = 1_000;
+/** The defaults of `batchConcurrency`. Timers get less, because those that find no free slot fail. */
+const BATCH_CONCURRENCY = 256;
+const TIMER_BATCH_CONCURRENCY = 16;
 /** At shutdown: how long an aborted handler may take to stop. */
 const STOP_MAX_MS = 5_000;
 /** The result of a timer's callback that found no timer. The symbol is global because the SDK may be loaded twice. */
@@ -92,6 +99,7 @@ export const TOO_LARGE = reply(413, "the body is too large for a callback");
 const TIMER_TASK = /^timer-[0-9a-f]{32}-\d+$/;
 const MALFORMED = reply(400, "this is not a callback of xcron");
 const CLOSING = reply(503, "the receiver is closing");
+const DONE = reply(200, "done");
 const ACCEPTED = reply(202, "accepted");
 const CLAIM_REFUSED = reply(500, "no node in `reportOrigins` accepted the claim");
 const TEST_SKIPPED = reply(200, "test call: the handler was skipped");
@@ -116,12 +124,15 @@ export class Receiver {
   readonly #settings: Settings;
   readonly #verifier: Verifier | undefined;
   readonly #store: RunStore;
-  readonly #batchConcurrency: number;
+  readonly #batchConcurrency: number | undefined;
   /** The jobs that are asking xcron for the right to run, or are running, by the id of the run. */
   readonly #jobs = new Map<string, RunningJob>();
-  readonly #unfinished = new Set<Promise<unknown>>();
   readonly #graceOver = new AbortController();
   #isClosing = false;
+  /** The number of requests, runs of batches and jobs that `close` must wait for. */
+  #unfinished = 0;
+  /** Exists while `close` waits, and resolves when nothing is unfinished. */
+  #drained: PromiseWithResolvers<void> | undefined;
 
   constructor(options: ReceiverOptions) {
     // Compared with `true`, because JavaScript may pass the text "false".
@@ -132,49 +143,55 @@ export class Receiver {
     this.#settings = options;
     this.#verifier = options.secret === undefined ? undefined : new Verifier(options.secret, options.toleranceMs);
     this.#store = options.store ?? new MemoryStore();
-    this.#batchConcurrency = atLeast(1, "batchConcurrency", options.batchConcurrency ?? 16);
+    this.#batchConcurrency = options.batchConcurrency == null ? undefined : atLeast(1, "batchConcurrency", options.batchConcurrency);
   }
 
   /** Creates an endpoint that calls `handler` for the callback, or for each run of a batch, and then responds. */
   handler<Body = unknown>(handler: (run: Run<Body> & RunLog) => unknown, { testCalls }: HandlerOptions = {}): Endpoint {
     const receivesTimers = "xcronDeduplicates" in handler;
-    const handle = async (run: Run): Promise<Reply> => {
-      const start = (): Promise<Reply> => this.#handle(withLog(run, this.#settings.onLog), handler as Handler<unknown>);
-      if (run.isTest) return testCalls ? start() : TEST_SKIPPED;
-      if (receivesTimers) return start();
-      return this.#claim(run, async () => {
-        const result = await start();
-        await this.#settle(run, result.status === 200);
-        return result;
-      });
+    const concurrency = this.#batchConcurrency ?? (receivesTimers ? TIMER_BATCH_CONCURRENCY : BATCH_CONCURRENCY);
+
+    const start = (run: Run): Promise<Reply> => this.#handle(withLog(run, this.#settings.onLog), handler as Handler<unknown>);
+    const startAndSettle = async (run: Run): Promise<Reply> => {
+      const result = await start(run);
+      await this.#settle(run, result.status === 200);
+      return result;
     };
-    const endpoint = this.#endpoint(async (headers, body) => {
-      if (headers.has("xcron-batch")) {
-        const runs = parseBatch(headers, body);
-        if (!runs) return MALFORMED;
-        if (isUnprovenTest(headers, runs)) return TEST_UNPROVEN;
+    const handle = (run: Run): Promise<Reply> => {
+      if (run.isTest) return testCalls ? start(run) : Promise.resolve(TEST_SKIPPED);
+      return receivesTimers ? start(run) : this.#claim(run, startAndSettle);
+    };
+    const handleMember = (run: Run): Promise<Reply> =>
+      this.#graceOver.signal.aborted ? Promise.resolve(CLOSING) : this.#track(handle(run));
 
-        const handleMember = async (run: Run): Promise<Reply> =>
-          this.#graceOver.signal.aborted ? CLOSING : this.#track(handle(run));
-        // A retry comes in a batch only if its task has `callback.batch`, and is then never sent alone.
-        const hasRetries = runs.some((run) => run.attempt > 1);
-        if (receivesTimers && !hasRetries) return runTimerBatch(runs, handleMember);
+    const handleBatch = async (headers: HeaderReader, body: Uint8Array): Promise<Reply> => {
+      const runs = parseBatch(headers, body);
+      if (!runs) return MALFORMED;
+      if (isUnprovenTest(headers, runs)) return TEST_UNPROVEN;
 
-        const isDone = async (run: Run): Promise<boolean> => (await handleMember(run)).status === 200;
-        const limits = { timeoutMs: timeoutOf(headers), concurrency: this.#batchConcurrency, waitsForAll: receivesTimers };
-        const { failed, ...late } = await runBatch(limits, runs, isDone);
-        return { status: 200, body: JSON.stringify({ failed }), ...late };
-      }
+      // A retry comes in a batch only if its task has `callback.batch`, and is then never sent alone.
+      const hasRetries = runs.some((run) => run.attempt > 1);
+      if (receivesTimers && !hasRetries) return runTimerBatch(runs, handleMember);
+
+      const isDone = async (run: Run): Promise<boolean> => (await handleMember(run)).status === 200;
+      const limits = { timeoutMs: timeoutOf(headers), concurrency, waitsForAll: receivesTimers };
+      const { failed, ...late } = await runBatch(limits, runs, isDone);
+      return { status: 200, body: JSON.stringify({ failed }), ...late };
+    };
+
+    const endpoint = this.#endpoint((headers, body) => {
+      if (headers.get("xcron-batch") !== null) return handleBatch(headers, body);
+
       const run = parseRun(headers, body);
       if (!run) return MALFORMED;
       return isUnprovenTest(headers, [run]) ? TEST_UNPROVEN : handle(run);
     });
 
-    return (headers, body) => {
+    return markAsReceiverEndpoint((headers, body) => {
       // The task's id identifies a timer even if the application has wrapped `timers.receive` in its own function.
       const isTimer = receivesTimers || TIMER_TASK.test(headers.get("xcron-task-id") ?? "");
       return isTimer ? withPace(headers, receivesTimers, () => endpoint(headers, body)) : endpoint(headers, body);
-    };
+    });
   }
 
   /**
@@ -187,7 +204,7 @@ export class Receiver {
     const origins = this.#settings.reportOrigins ?? env("XCRON_API");
     if (origins === undefined) throw new TypeError("long jobs need `reportOrigins` or XCRON_API");
     const reporter = new Reporter(origins, this.#settings.fetch);
-    return this.#endpoint(async (headers, body) => {
+    const endpoint = this.#endpoint(async (headers, body) => {
       const run = parseRun(headers, body);
       if (!run) return MALFORMED;
       const reportSettings = parseReportSettings(headers, run);
@@ -202,6 +219,7 @@ export class Receiver {
       // Accept a repeated callback only if this process runs the job, because a 202 promises that reports will follow.
       return result === NOT_CLAIMED.running && this.#jobs.get(run.id)?.adopt(reportSettings) ? ACCEPTED : result;
     });
+    return markAsReceiverEndpoint(endpoint);
   }
 
   /**
@@ -218,34 +236,40 @@ export class Receiver {
       await sleep(STOP_MAX_MS, idle.signal);
       await Promise.all([...this.#jobs.values()].map((job) => job.abandon(this.#graceOver.signal)));
     });
-    while (this.#unfinished.size > 0) await Promise.allSettled(this.#unfinished);
+    while (this.#unfinished > 0) {
+      this.#drained ??= Promise.withResolvers();
+      await this.#drained.promise;
+    }
     idle.abort();
     await grace;
   }
 
-  #endpoint(next: Endpoint): Endpoint {
-    const receive: Endpoint = async (headers, body) => {
+  #endpoint(next: (headers: HeaderReader, body: Uint8Array) => Reply | Promise<Reply>): ReceiverEndpoint {
+    const receive: ReceiverEndpoint = async (headers, body) => {
       try {
         await this.#verifier?.verify(headers, body);
       } catch (error) {
         if (error instanceof SignatureError) return reply(401, error.message);
         throw error;
       }
-      return next(headers, body);
+      return await next(headers, body);
     };
-    return async (headers, body) => (this.#isClosing ? CLOSING : this.#track(receive(headers, body)));
+    return (headers, body) => (this.#isClosing ? Promise.resolve(CLOSING) : this.#track(receive(headers, body)));
   }
 
   async #track<T>(work: Promise<T>): Promise<T> {
-    this.#unfinished.add(work);
+    this.#unfinished++;
     try {
       return await work;
     } finally {
-      this.#unfinished.delete(work);
+      if (--this.#unfinished === 0) {
+        this.#drained?.resolve();
+        this.#drained = undefined;
+      }
     }
   }
 
-  async #claim(run: Run, start: () => Promise<Reply>): Promise<Reply> {
+  async #claim(run: Run, start: (run: Run) => Promise<Reply>): Promise<Reply> {
     let claim: Claim;
     try {
       claim = await this.#store.claim(run);
@@ -253,7 +277,7 @@ export class Receiver {
       this.#log(error, run);
       return reply(500, "the receiver's store failed");
     }
-    return claim === "claimed" ? start() : NOT_CLAIMED[claim];
+    return claim === "claimed" ? await start(run) : NOT_CLAIMED[claim];
   }
 
   async #handle(run: Run, handler: Handler<unknown>): Promise<Reply> {
@@ -271,7 +295,7 @@ export class Receiver {
       if (!this.#verifier) return reply(500, "the handler failed");
       return reply(500, hasRemedy(error) ? describe(error) : summary(error, 512));
     }
-    return reply(200, "done");
+    return DONE;
   }
 
   async #start(run: Run, reportSettings: ReportSettings, reporter: Reporter, handler: JobHandler<unknown>): Promise<Reply> {

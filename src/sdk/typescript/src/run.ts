@@ -1,4 +1,5 @@
 // Reads the runs that a callback carries.
+import type { HeaderReader } from "./headers.js";
 import type { Schemas } from "./types.js";
 import { encode, isRecord, parseJson } from "./util.js";
 
@@ -33,7 +34,7 @@ export interface Run<Body = unknown> {
 }
 
 /** Parses the run of a single callback. Returns `undefined` if the request is not a callback. */
-export function parseRun(headers: Headers, rawBody: Uint8Array): Run | undefined {
+export function parseRun(headers: HeaderReader, rawBody: Uint8Array): Run | undefined {
   const number = (name: string): number => Number(headers.get(name) || NaN);
   const fields = {
     id: headers.get("webhook-id"),
@@ -47,7 +48,7 @@ export function parseRun(headers: Headers, rawBody: Uint8Array): Run | undefined
 }
 
 /** Parses the runs of a batch. Returns `undefined` if any item is not a valid run. */
-export function parseBatch(headers: Headers, rawBody: Uint8Array): Run[] | undefined {
+export function parseBatch(headers: HeaderReader, rawBody: Uint8Array): Run[] | undefined {
   const items = parseJson(rawBody);
   if (!Array.isArray(items) || !items.every(isRecord)) return undefined;
   const runs = items.map((item) => toRun(item, headers, encode(JSON.stringify(item.body ?? null))));
@@ -58,23 +59,26 @@ export function parseBatch(headers: Headers, rawBody: Uint8Array): Run[] | undef
  * Whether the request is marked as a test call, but a run lacks a signed test id. The `xcron-test` header is not
  * signed, so it may have been added to a real run, which a success response would lose.
  */
-export function isUnprovenTest(headers: Headers, runs: Run[]): boolean {
+export function isUnprovenTest(headers: HeaderReader, runs: Run[]): boolean {
   const isMarked = headers.get("xcron-test") === "true" || (headers.get("webhook-id") ?? "").startsWith(TEST_ID_PREFIX);
   return isMarked && !runs.every((run) => run.isTest);
 }
 
-function toRun(fields: Record<string, unknown>, headers: Headers, rawBody: Uint8Array): Run | undefined {
+function toRun(fields: Record<string, unknown>, headers: HeaderReader, rawBody: Uint8Array): Run | undefined {
   const { id, task, attempt, generation, body } = fields;
   const namespace = headers.get("xcron-namespace");
   const trigger = (headers.get("xcron-trigger") ?? undefined) as Run["trigger"];
   const due = new Date(String(fields.due));
   if (!isName(id) || !isName(task) || !isName(namespace) || !isCount(attempt) || !isCount(generation)) return undefined;
   if (Number.isNaN(due.getTime())) return undefined;
-  const period = headers.get("xcron-period");
+
   const isTest = id.startsWith(TEST_ID_PREFIX);
+  const run: { -readonly [Field in keyof Run]: Run[Field] } = { id, task, namespace, due, attempt, generation, trigger, body, rawBody, isTest };
+  const period = headers.get("xcron-period");
+  if (period) run.period = period;
   const sentSeconds = Number(headers.get("webhook-timestamp"));
-  const optional = { ...(period && { period }), ...(sentSeconds > 0 && { sentAt: new Date(sentSeconds * 1_000) }) };
-  return { id, task, namespace, due, attempt, generation, trigger, body, rawBody, isTest, ...optional };
+  if (sentSeconds > 0) run.sentAt = new Date(sentSeconds * 1_000);
+  return run;
 }
 
 /**

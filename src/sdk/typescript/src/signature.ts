@@ -1,6 +1,7 @@
 // Standard Webhooks signatures: https://www.standardwebhooks.com
-import { hasValidHmac } from "./crypto.js";
-import { atLeast, concat, encode } from "./util.js";
+import { createSigner, isEqualInConstantTime, type Signer } from "./crypto.js";
+import type { HeaderReader } from "./headers.js";
+import { atLeast } from "./util.js";
 
 /** A callback is not authentic. */
 export class SignatureError extends Error {
@@ -14,25 +15,25 @@ export class SignatureError extends Error {
 const SIGNATURES_MAX = 8;
 
 export class Verifier {
-  readonly #secrets: Uint8Array<ArrayBuffer>[];
+  readonly #signers: Signer[];
   readonly #toleranceMs: number;
 
   /** Takes the secrets of `xcron secret URL`, as a list or separated by white space. */
   constructor(secret: string | readonly string[], toleranceMs = 300_000) {
     const texts = [secret].flat().flatMap((text) => text.split(/\s+/).filter(Boolean));
     if (texts.length === 0) throw new TypeError("the signing secret is empty");
-    this.#secrets = texts.map((text) => {
+    this.#signers = texts.map((text) => {
       const bytes = fromBase64(text.replace(/^whsec_/, ""));
       // 24 bytes is the specification's minimum. The check also catches a secret's name passed instead of its value.
       if (!bytes || bytes.length < 24)
         throw new TypeError("a signing secret is `whsec_` and at least 24 bytes in base64");
-      return bytes;
+      return createSigner(bytes);
     });
     this.#toleranceMs = atLeast(0, "toleranceMs", toleranceMs);
   }
 
   /** Throws `SignatureError` unless the callback is recent and signed. `body` must be the bytes as received. */
-  async verify(headers: Headers, body: Uint8Array, nowMs = Date.now()): Promise<void> {
+  async verify(headers: HeaderReader, body: Uint8Array, nowMs = Date.now()): Promise<void> {
     const header = (name: string): string => {
       const value = headers.get(name);
       if (!value) throw new SignatureError(`the header ${name} is missing`);
@@ -45,13 +46,14 @@ export class Verifier {
     const id = header("webhook-id");
     // Reject dots in the id: the signed text could otherwise be split into another id, timestamp and body.
     if (id.includes(".")) throw new SignatureError("the header webhook-id contains a dot");
-    const signed = concat([encode(`${id}.${timestamp}.`), body]);
+
     const entries = header("webhook-signature")
       .split(" ")
-      .filter((entry) => entry.startsWith("v1,"));
-    const signatures = entries.slice(0, SIGNATURES_MAX).flatMap((entry) => fromBase64(entry.slice(3)) ?? []);
-    for (const secret of this.#secrets) {
-      if (await hasValidHmac(secret, signed, signatures)) return;
+      .filter((entry) => entry.startsWith("v1,"))
+      .slice(0, SIGNATURES_MAX);
+    for (const sign of this.#signers) {
+      const expected = await sign(`${id}.${timestamp}.`, body);
+      if (entries.some((entry) => isEqualInConstantTime(entry.slice(3), expected))) return;
     }
     throw new SignatureError("no signature matches the secret");
   }

@@ -1,4 +1,5 @@
 // The responses to timers' callbacks, from which xcron learns how fast it can send (tests/conformance/protocol.md).
+import type { HeaderReader } from "./headers.js";
 import type { Reply } from "./receiver.js";
 import type { Run } from "./run.js";
 import { isEdgeRuntime } from "./util.js";
@@ -14,7 +15,7 @@ const BUSY = 429;
  * Adds the time spent in the SDK to a reply, so that xcron can detect a queue in front of the application. If
  * `mayOffer`, a quick success also offers to take timers in batches.
  */
-export async function withPace(headers: Headers, mayOffer: boolean, respond: () => Promise<Reply>): Promise<Reply> {
+export async function withPace(headers: HeaderReader, mayOffer: boolean, respond: () => Promise<Reply>): Promise<Reply> {
   const beganMs = performance.now();
   const result = await respond();
 

@@ -112,6 +112,21 @@ test("express.json() before the route is explained", async () => {
   expect(await (await fetch(url, { method: "POST", headers, body })).text()).toContain("before express.json()");
 });
 
+test("a wrapper around an endpoint gets real Headers", async () => {
+  const endpoint = new Receiver({ secret: SECRET }).handler(() => {});
+  const wrapper = vi.fn<Endpoint>((headers, body) => endpoint(headers, body));
+  const [headers, body] = callback();
+  await fetch(await serve(expressHandler(wrapper)), { method: "POST", headers, body });
+  expect(wrapper.mock.calls[0][0]).toBeInstanceOf(Headers);
+});
+
+test("a response with Chinese text arrives whole", async () => {
+  const endpoint = new Receiver({ secret: SECRET, onError() {} }).handler(() => new Error("账本已锁定"));
+  const [headers, body] = callback();
+  const response = await fetch(await serve(expressHandler(endpoint)), { method: "POST", headers, body });
+  expect(await response.json()).toEqual({ message: "账本已锁定" });
+});
+
 test("waitUntil gets a promise that covers the final report", async () => {
   const [waitUntil, fetch] = [vi.fn(), vi.fn(async () => Response.json({ cancel: false }))];
   const endpoint = new Receiver({ secret: SECRET, reportOrigins: "http://a.test", fetch }).job(() => {});

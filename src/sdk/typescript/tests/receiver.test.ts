@@ -115,6 +115,17 @@ test("a batch keeps to its concurrency", async () => {
   expect(most).toBe(2);
 });
 
+test("by default, 256 runs of a batch are handled at once", async () => {
+  let [active, most] = [0, 0];
+  const work = async () => {
+    most = Math.max(most, ++active);
+    await new Promise(setImmediate);
+    active--;
+  };
+  await receiving(work).endpoint(...batch(Array.from({ length: 300 }, (_, number) => item(`run${number}`))));
+  expect(most).toBe(256);
+});
+
 test("nothing is handled while the store fails", async () => {
   const { status, handler } = receiving(undefined, { store: { claim: fail, complete() {}, release() {} } });
   expect(await status()).toBe(500);
