@@ -45,6 +45,7 @@ func NewApp[Tx any](client *Client, driver Driver[Tx], config Config) (*App[Tx],
 	db := newDatabase(driver, receiver.config.Logger)
 	app := &App[Tx]{Receiver: receiver, db: db, timers: newTimers(receiver, db)}
 	receiver.store = newSQLStore(db, receiver.config, receiver.upkeep)
+	receiver.sharedBatchSlots = make(chan struct{}, appBatchWorkers)
 	if app.hasTimers() {
 		receiver.serveTimers = app.timers.serve
 	}

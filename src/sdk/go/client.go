@@ -11,13 +11,12 @@ import (
 	"net/http"
 	"net/url"
 	"os"
-	"regexp"
 	"strings"
 	"sync/atomic"
 	"time"
 )
 
-var printableWord = regexp.MustCompile(`^[!-~]*$`)
+const defaultTimeout = 10 * time.Second
 
 // ClientConfig says how to reach xcron. The zero value reads the environment.
 type ClientConfig struct {
@@ -31,6 +30,8 @@ type ClientConfig struct {
 	Timeout time.Duration
 	// Transport sends the requests. The default also trusts the certificates in XCRON_CA_FILE.
 	Transport http.RoundTripper
+	// Sharing says whether concurrent creates may share a request. Default: [SharingAutomatic].
+	Sharing Sharing
 }
 
 // Client calls xcron's API, with retries and failover between the nodes.
@@ -46,6 +47,8 @@ type Client struct {
 	retries int
 	// current is the index of the endpoint that requests try first.
 	current *atomic.Int64
+	// creates is nil unless concurrent creates share requests.
+	creates *createQueue
 }
 
 // NewClient checks the configuration. It sends no request.
@@ -66,8 +69,8 @@ func NewClient(config ClientConfig) (*Client, error) {
 
 	config.Token = strings.TrimSpace(cmp.Or(config.Token, os.Getenv("XCRON_TOKEN")))
 	config.Namespace = cmp.Or(config.Namespace, os.Getenv("XCRON_NAMESPACE"))
-	config.Timeout = cmp.Or(config.Timeout, 10*time.Second)
-	if !printableWord.MatchString(config.Token) {
+	config.Timeout = cmp.Or(config.Timeout, defaultTimeout)
+	if !isPrintableWord(config.Token) {
 		return nil, errors.New("xcron: the token must be one word of ASCII")
 	}
 	if config.Timeout < time.Millisecond {
@@ -81,7 +84,12 @@ func NewClient(config ClientConfig) (*Client, error) {
 		}
 		config.Transport = transport
 	}
-	return &Client{config: config, retries: 4, current: new(atomic.Int64)}, nil
+
+	client := &Client{config: config, retries: 4, current: new(atomic.Int64)}
+	if config.sharesCreates() {
+		client.creates = &createQueue{client: client}
+	}
+	return client, nil
 }
 
 // parseBaseURL removes trailing slashes. Its error leaves the URL out, because that may contain a password.
@@ -130,6 +138,7 @@ func (c *Client) with(timeout time.Duration, retries int) *Client {
 	derived := *c
 	derived.config.Timeout = timeout
 	derived.retries = retries
+	derived.creates = nil
 	return &derived
 }
 

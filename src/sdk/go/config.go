@@ -20,7 +20,8 @@ type Config struct {
 	Logger *slog.Logger
 	// MaxJobs is how many long jobs this process runs at once. xcron retries further ones. Default: 100.
 	MaxJobs int
-	// BatchConcurrency is how many runs of one batch are handled at once. Default: 1.
+	// BatchConcurrency is how many runs of one batch are handled at once. By default, all batches together get about
+	// as many as single callbacks would: 4,096 in a Receiver, and 256 in an App. Set 1 to handle a batch in order.
 	BatchConcurrency int
 
 	// URL is where xcron reaches the App, such as "https://shop.example/xcron". Required for timers.
@@ -46,7 +47,6 @@ type Config struct {
 func (c *Config) resolve() error {
 	c.Logger = cmp.Or(c.Logger, slog.Default())
 	c.MaxJobs = cmp.Or(c.MaxJobs, 100)
-	c.BatchConcurrency = cmp.Or(c.BatchConcurrency, 1)
 	c.ScheduleTimeout = cmp.Or(c.ScheduleTimeout, 500*time.Millisecond)
 	c.ReconcileEvery = cmp.Or(c.ReconcileEvery, 30*time.Second)
 	c.TimersTable = cmp.Or(c.TimersTable, "xcron_timers")

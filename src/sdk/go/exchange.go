@@ -34,15 +34,23 @@ type call struct {
 	method string
 	path   string
 	body   any
-	result any
+	// content is the encoded body. A caller may set it in place of body.
+	content []byte
+	result  any
 	// isIdempotent allows another attempt after a node may have applied the write.
 	isIdempotent bool
 
-	target  string
-	header  http.Header
-	content []byte
+	target string
+	header http.Header
 	// isInDoubt means that a failed attempt may have been applied.
 	isInDoubt bool
+	// failure is set if the call's first attempt was part of a shared request.
+	failure *failedAttempt
+}
+
+type failedAttempt struct {
+	endpoint int64
+	err      error
 }
 
 // prepare encodes the call once, because an idempotency key deduplicates only identical requests.
@@ -70,8 +78,10 @@ func (c *call) prepare(options ...RequestOption) error {
 	c.target = target.RequestURI()
 
 	if c.body != nil {
-		c.header.Set("Content-Type", "application/json")
 		c.content, err = encodeJSON(c.body)
+	}
+	if c.content != nil {
+		c.header.Set("Content-Type", "application/json")
 	}
 	return err
 }
@@ -88,7 +98,8 @@ func encodeJSON(value any) ([]byte, error) {
 	return bytes.TrimSpace(buffer.Bytes()), nil
 }
 
-func (c *Client) send(ctx context.Context, call *call, options ...RequestOption) error {
+// prepare adds the client's token and namespace to the call's options, and prepares it.
+func (c *Client) prepare(call *call, options ...RequestOption) error {
 	var defaults []RequestOption
 	if c.config.Token != "" {
 		defaults = append(defaults, withHeader("Authorization", "Bearer "+c.config.Token))
@@ -96,19 +107,25 @@ func (c *Client) send(ctx context.Context, call *call, options ...RequestOption)
 	if c.config.Namespace != "" && strings.HasPrefix(call.path, "/v1/") && !unscoped.MatchString(call.method+" "+call.path) {
 		defaults = append(defaults, Param("namespace", c.config.Namespace))
 	}
-	if err := call.prepare(append(defaults, options...)...); err != nil {
+	return call.prepare(append(defaults, options...)...)
+}
+
+func (c *Client) send(ctx context.Context, call *call, options ...RequestOption) error {
+	if err := c.prepare(call, options...); err != nil {
 		return err
 	}
-
-	err := c.retry(ctx, call)
-	if err == nil {
-		return nil
+	if err := c.retry(ctx, call); err != nil {
+		return call.explain(ctx, err)
 	}
+	return nil
+}
 
+// explain adds to the call's last error that the context has ended, or that the write may have been applied.
+func (c *call) explain(ctx context.Context, err error) error {
 	if ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
 		err = fmt.Errorf("%w: %w", ctx.Err(), err)
 	}
-	if call.isInDoubt && call.method != http.MethodGet {
+	if c.isInDoubt && c.method != http.MethodGet {
 		err = fmt.Errorf("%w: %w", ErrUnknownOutcome, err)
 	}
 	return err
@@ -120,8 +137,15 @@ func (c *Client) retry(ctx context.Context, call *call) error {
 	untried := len(c.config.Endpoints) - 1
 	retries := 0
 
-	for {
-		err := c.attempt(ctx, endpoint, call)
+	var err error
+	if call.failure == nil {
+		err = c.attempt(ctx, endpoint, call)
+	} else {
+		endpoint = call.failure.endpoint
+		err = call.failure.err
+	}
+
+	for ; ; err = c.attempt(ctx, endpoint, call) {
 		if err == nil || ctx.Err() != nil || isPermanent(err) {
 			return err
 		}

@@ -78,6 +78,8 @@ type Receiver struct {
 	jobs map[string]*job
 	// jobSlots has an element for each long job that has not sent its final report.
 	jobSlots chan struct{}
+	// sharedBatchSlots limits the workers of all batches, unless Config.BatchConcurrency limits those of each.
+	sharedBatchSlots chan struct{}
 }
 
 // NewReceiver returns a receiver that remembers finished runs in memory. Use [NewApp] to share them between processes.
@@ -103,6 +105,8 @@ func NewReceiver(client *Client, config Config) (*Receiver, error) {
 		upkeep:   newGroup(),
 		jobs:     map[string]*job{},
 		jobSlots: make(chan struct{}, config.MaxJobs),
+
+		sharedBatchSlots: make(chan struct{}, batchWorkers),
 	}, nil
 }
 
@@ -198,7 +202,8 @@ func (r *Receiver) serve(name string, request *http.Request) reply {
 		return serveTimerBatch(runs, admit)
 	}
 	if isBatch(header) {
-		return serveBatch(runs, admit, headerSeconds(header, "Xcron-Timeout"), r.config.BatchConcurrency, name == timersRoute)
+		areTimers := name == timersRoute
+		return serveBatch(runs, admit, headerSeconds(header, "Xcron-Timeout"), r.batchSlots(areTimers), areTimers)
 	}
 	return admit(runs[0])
 }

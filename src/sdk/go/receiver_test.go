@@ -2,9 +2,11 @@ package xcron_test
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -124,4 +126,59 @@ func TestABadConfigNamesItsField(t *testing.T) {
 		_, err := xcron.NewReceiver(fakeClient(nil), config)
 		contains(t, err, "Config."+field)
 	}
+}
+
+// batchOf returns the body of a batch whose runs have the ids prefix0, prefix1 and so on.
+func batchOf(prefix string, count int) string {
+	var runs []xcron.Object
+	for number := range count {
+		runs = append(runs, xcron.Object{"id": fmt.Sprint(prefix, number), "task": "task"})
+	}
+	return string(must(json.Marshal(runs)))
+}
+
+// runningAtOnce sends full batches to handlers that block, and returns how many have started.
+func runningAtOnce(t *testing.T, batchConcurrency, batches int) (running int) {
+	synctest.Test(t, func(t *testing.T) {
+		var started atomic.Int32
+		receiver := must(xcron.NewReceiver(fakeClient(nil), xcron.Config{Secret: secret, BatchConcurrency: batchConcurrency}))
+		receiver.Handle("work", func(context.Context, *xcron.Run) error {
+			started.Add(1)
+			<-t.Context().Done()
+			return nil
+		})
+
+		for batch := range batches {
+			go sendBatch(receiver, batchOf(fmt.Sprint(batch, "-"), 1000))
+		}
+		synctest.Wait()
+		running = int(started.Load())
+	})
+	return running
+}
+
+func TestTheSlowRunsOfABatchAreHandledAtOnce(t *testing.T) {
+	equal(t, runningAtOnce(t, 0, 1), 1000)
+}
+
+func TestAllBatchesShareOneLimitBeyondARunEach(t *testing.T) {
+	equal(t, runningAtOnce(t, 0, 5), 4096+5)
+}
+
+func TestBatchConcurrencyLimitsEachBatch(t *testing.T) {
+	equal(t, runningAtOnce(t, 3, 2), 6)
+}
+
+func TestABatchStartsNoRunThatWouldEndTooLate(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var started atomic.Int32
+		receiver := newReceiver(nil, func(context.Context, *xcron.Run) error {
+			started.Add(1)
+			time.Sleep(3 * time.Second)
+			return nil
+		})
+
+		contains(t, sendBatch(receiver, batchOf("run", 6)), `{"failed":["run4","run5"]}`)
+		equal(t, started.Load(), 4)
+	})
 }

@@ -134,5 +134,5 @@ func parseSingleRun(header http.Header, body []byte) ([]*Run, error) {
 
 // isName limits the values that the store keeps.
 func isName(text string) bool {
-	return text != "" && len(text) <= 128 && printableWord.MatchString(text)
+	return text != "" && len(text) <= 128 && isPrintableWord(text)
 }

@@ -11,9 +11,31 @@ import (
 // knownFields lets a put remove these fields by omitting them. xcron would otherwise keep them.
 const knownFields = "period,needs,overdue_after,retry.persistent,schedule.fixed_delay"
 
+const batchPath = "/v1/tasks:batch"
+
+type batchResponse struct {
+	Results []struct {
+		BatchResult
+		Problem *APIError `json:"problem"`
+	} `json:"results"`
+}
+
 // CreateTask creates a task. With an ID, repeating the call creates no second task.
+//
+// Concurrent calls share requests if they have an ID, no Period and no options: see [Sharing]. Each still gets its own
+// result, and ends with its own context.
 func (c *Client) CreateTask(ctx context.Context, task TaskSpec, options ...RequestOption) (*WriteResult, error) {
-	return fetch[WriteResult](ctx, c, &call{method: http.MethodPost, path: "/v1/tasks", body: task}, options)
+	content, err := encodeJSON(&task)
+	if err != nil {
+		return nil, err
+	}
+	create := &call{method: http.MethodPost, path: "/v1/tasks", content: content}
+
+	// Without an id, only a request's own idempotency key makes a retry safe. A batch lacks the notes about periods.
+	if c.creates == nil || task.ID == "" || task.Period != nil || len(options) > 0 {
+		return fetch[WriteResult](ctx, c, create, options)
+	}
+	return c.creates.create(ctx, create)
 }
 
 // PutTask creates the task with this ID, or replaces its whole definition.
@@ -56,13 +78,7 @@ func (c *Client) Batch(ctx context.Context, items []BatchItem, options ...Reques
 		return nil, nil
 	}
 
-	type batchResponse struct {
-		Results []struct {
-			BatchResult
-			Problem *APIError
-		}
-	}
-	batch := &call{method: http.MethodPost, path: "/v1/tasks:batch", body: items}
+	batch := &call{method: http.MethodPost, path: batchPath, body: items}
 	response, err := fetch[batchResponse](ctx, c, batch, options)
 	if err != nil {
 		return nil, err

@@ -32,7 +32,7 @@ func setPace(response, request http.Header, status int, spent time.Duration) {
 // It never responds during a timer, because a platform may then freeze the process with that transaction open.
 func serveTimerBatch(runs []*Run, serve func(*Run) reply) reply {
 	began := time.Now()
-	done := map[*Run]bool{}
+	isDone := make([]bool, len(runs))
 
 	for index, run := range runs {
 		response := serve(run)
@@ -41,10 +41,10 @@ func serveTimerBatch(runs []*Run, serve func(*Run) reply) reply {
 			return response
 		}
 
-		done[run] = response.status == http.StatusOK && response.flag == ""
+		isDone[index] = response.status == http.StatusOK && response.flag == ""
 		if isBusy || time.Since(began) >= timerBatchMax {
 			break
 		}
 	}
-	return batchReply(runs, done)
+	return batchReply(runs, isDone)
 }

@@ -22,6 +22,11 @@ func digest(text string) string {
 	return hex.EncodeToString(sum[:8])
 }
 
+// isPrintableWord reports whether text has only visible ASCII characters.
+func isPrintableWord(text string) bool {
+	return !strings.ContainsFunc(text, func(char rune) bool { return char < '!' || char > '~' })
+}
+
 func nowMs() int64 {
 	return time.Now().UnixMilli()
 }
