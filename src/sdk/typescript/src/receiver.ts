@@ -245,16 +245,20 @@ export class Receiver {
   }
 
   #endpoint(next: (headers: HeaderReader, body: Uint8Array) => Reply | Promise<Reply>): ReceiverEndpoint {
-    const receive: ReceiverEndpoint = async (headers, body) => {
+    return async (headers, body) => {
+      if (this.#isClosing) return CLOSING;
+
+      this.#unfinished++;
       try {
         await this.#verifier?.verify(headers, body);
+        return await next(headers, body);
       } catch (error) {
         if (error instanceof SignatureError) return reply(401, error.message);
         throw error;
+      } finally {
+        this.#finishOne();
       }
-      return await next(headers, body);
     };
-    return (headers, body) => (this.#isClosing ? Promise.resolve(CLOSING) : this.#track(receive(headers, body)));
   }
 
   async #track<T>(work: Promise<T>): Promise<T> {
@@ -262,11 +266,14 @@ export class Receiver {
     try {
       return await work;
     } finally {
-      if (--this.#unfinished === 0) {
-        this.#drained?.resolve();
-        this.#drained = undefined;
-      }
+      this.#finishOne();
     }
+  }
+
+  #finishOne(): void {
+    if (--this.#unfinished > 0) return;
+    this.#drained?.resolve();
+    this.#drained = undefined;
   }
 
   async #claim(run: Run, start: (run: Run) => Promise<Reply>): Promise<Reply> {

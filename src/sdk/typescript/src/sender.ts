@@ -31,8 +31,8 @@ export interface ClientOptions {
   maxResponseBytes?: number | undefined;
   /**
    * Whether concurrent calls are combined into batch requests. `true` batches deletes, and creates that have an id.
-   * `false` never batches. By default, only such creates are batched, and only while three or more are in progress, unless the
-   * client has its own `fetch`, a shorter timeout or no retries.
+   * `false` never batches. By default, only such creates are batched, and only while three or more are in progress,
+   * unless the client has its own `fetch`, a shorter timeout or no retries.
    *
    * `false` also makes all calls independent, so concurrent writes to one task can apply in any order. In edge
    * runtimes, calls are independent and unbatched by default. Otherwise, the writes to a task are sent in the order of

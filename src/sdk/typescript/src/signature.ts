@@ -13,6 +13,7 @@ export class SignatureError extends Error {
  * while a secret is rotated.
  */
 const SIGNATURES_MAX = 8;
+const DIGITS = /^\d+$/;
 
 export class Verifier {
   readonly #signers: Signer[];
@@ -34,29 +35,37 @@ export class Verifier {
 
   /** Throws `SignatureError` unless the callback is recent and signed. `body` must be the bytes as received. */
   async verify(headers: HeaderReader, body: Uint8Array, nowMs = Date.now()): Promise<void> {
-    const header = (name: string): string => {
-      const value = headers.get(name);
-      if (!value) throw new SignatureError(`the header ${name} is missing`);
-      return value;
-    };
-    const timestamp = header("webhook-timestamp");
-    if (!/^\d+$/.test(timestamp) || Math.abs(nowMs - Number(timestamp) * 1_000) > this.#toleranceMs) {
+    const timestamp = requiredHeader(headers, "webhook-timestamp");
+    if (!DIGITS.test(timestamp) || Math.abs(nowMs - Number(timestamp) * 1_000) > this.#toleranceMs) {
       throw new SignatureError("the timestamp is too far from now");
     }
-    const id = header("webhook-id");
+    const id = requiredHeader(headers, "webhook-id");
     // Reject dots in the id: the signed text could otherwise be split into another id, timestamp and body.
     if (id.includes(".")) throw new SignatureError("the header webhook-id contains a dot");
 
-    const entries = header("webhook-signature")
-      .split(" ")
-      .filter((entry) => entry.startsWith("v1,"))
-      .slice(0, SIGNATURES_MAX);
+    const signatures = requiredHeader(headers, "webhook-signature");
     for (const sign of this.#signers) {
-      const expected = await sign(`${id}.${timestamp}.`, body);
-      if (entries.some((entry) => isEqualInConstantTime(entry.slice(3), expected))) return;
+      const expected = sign(`${id}.${timestamp}.`, body);
+      if (hasSignature(signatures, typeof expected === "string" ? expected : await expected)) return;
     }
     throw new SignatureError("no signature matches the secret");
   }
+}
+
+function requiredHeader(headers: HeaderReader, name: string): string {
+  const value = headers.get(name);
+  if (!value) throw new SignatureError(`the header ${name} is missing`);
+  return value;
+}
+
+function hasSignature(header: string, expected: string): boolean {
+  let checked = 0;
+  for (const entry of header.split(" ")) {
+    if (!entry.startsWith("v1,")) continue;
+    if (isEqualInConstantTime(entry.slice("v1,".length), expected)) return true;
+    if (++checked === SIGNATURES_MAX) break;
+  }
+  return false;
 }
 
 function fromBase64(text: string): Uint8Array<ArrayBuffer> | undefined {

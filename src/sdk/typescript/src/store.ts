@@ -37,10 +37,13 @@ export class MemoryStore implements RunStore {
   claim({ id, namespace, task, generation }: Run): Claim {
     const key = `${namespace}/${task}`;
     if (this.#done.has(id)) return "done";
-    if (generation < (this.#generations.get(key) ?? 0)) return "stale";
+    const highest = this.#generations.get(key);
+    if (generation < (highest ?? 0)) return "stale";
     if (this.#running.has(id)) return "running";
     // Record the generation only for new runs. The request's signature does not cover it, so an old request replayed
     // with a huge generation could otherwise make all later runs of the task look stale.
+    // The delete moves a known task to the end of the order of eviction.
+    if (highest !== undefined) this.#generations.delete(key);
     this.#remember(this.#generations, key, generation);
     this.#running.add(id);
     return "claimed";
@@ -56,7 +59,6 @@ export class MemoryStore implements RunStore {
   }
 
   #remember<Value>(map: Map<string, Value>, key: string, value: Value): void {
-    map.delete(key);
     map.set(key, value);
     if (map.size <= this.#capacity) return;
     // Evict a tenth at once, because finding a Map's oldest key gets slower with each deleted entry.
