@@ -1,16 +1,20 @@
 package xcron;
 
 import java.time.Duration;
+import java.util.ArrayList;
 import java.util.List;
-import java.util.Set;
 import java.util.concurrent.CompletableFuture;
-import java.util.concurrent.ConcurrentHashMap;
-import java.util.concurrent.ExecutorService;
-import java.util.concurrent.Executors;
-import java.util.concurrent.atomic.AtomicLong;
+import java.util.concurrent.Semaphore;
 import java.util.function.Predicate;
 
-/** Calls the handler for as many runs of a batch as can finish before xcron's request times out. */
+/**
+ * Calls the handler for as many runs of a batch as can finish before xcron's request times out.
+ *
+ * <p>Each worker that takes a run starts the next worker, unless another is about to start. Handlers that block thus
+ * soon have all the workers that are allowed, while quick ones share a few. The workers are platform threads, because
+ * a native call such as SQLite's wait for a lock would hold up other virtual threads. They are not reused, so that
+ * each inherits the thread-local values of its own request.
+ */
 final class Batch {
     /**
      * Fractions of the request's timeout. A run starts only if it is expected to finish within WORK_SHARE. At
@@ -21,28 +25,107 @@ final class Batch {
     /** The longest timeout that a callback can have. Assumed if the xcron-timeout header is missing or invalid. */
     private static final double TIMEOUT_SECS_MAX = 600;
 
-    private Batch() { }
+    private final List<Run> runs;
+    private final Predicate<Run> handle;
+    /** Has a permit for each worker but the first, which needs none, so that other batches cannot stall this one. */
+    private final Semaphore permits;
+    private final double timeoutNanos;
+    private final long startNanos = System.nanoTime();
+    private final CompletableFuture<Void> ended = new CompletableFuture<>();
+
+    private final boolean[] isDone;
+    private int next;
+    private int workers = 1;
+    /** Whether a new worker has yet to take its first run. */
+    private boolean isStarting;
+    private long slowestNanos;
+
+    Batch(List<Run> runs, String timeout, Semaphore permits, Predicate<Run> handle) {
+        this.runs = runs;
+        this.handle = handle;
+        this.permits = permits;
+        timeoutNanos = 1e9 * (timeout.matches("\\d{1,6}(\\.\\d+)?") ? Double.parseDouble(timeout) : TIMEOUT_SECS_MAX);
+        isDone = new boolean[runs.size()];
+    }
 
     /**
      * Handles the runs, and returns the ids of those that failed or did not finish in time, which xcron retries. Timers
      * are always waited for, because a platform may freeze the process after the response, with their transactions.
      */
-    static List<String> run(List<Run> runs, String timeout, int concurrency, boolean areTimers, Predicate<Run> handle) {
-        double nanos = 1e9 * (timeout.matches("\\d{1,6}(\\.\\d+)?") ? Double.parseDouble(timeout) : TIMEOUT_SECS_MAX);
-        long start = System.nanoTime();
-        Set<Run> done = ConcurrentHashMap.newKeySet();
-        AtomicLong slowest = new AtomicLong();
-        ExecutorService pool = Executors.newFixedThreadPool(concurrency, Background::daemon);
-        CompletableFuture<?>[] attempts = runs.stream().map(run -> CompletableFuture.runAsync(() -> {
-            long began = System.nanoTime();
-            if (began - start + slowest.get() < nanos * WORK_SHARE && handle.test(run)) {
-                done.add(run);
+    List<String> run(boolean areTimers) {
+        Background.daemon(() -> work(false)).start();
+        long leftNanos = areTimers ? Long.MAX_VALUE : (long) (timeoutNanos * RESPONSE_SHARE) - elapsedNanos();
+        Background.await(ended, Duration.ofNanos(leftNanos));
+        return failedIds();
+    }
+
+    private void work(boolean hasPermit) {
+        synchronized (this) {
+            isStarting = false;
+        }
+
+        try {
+            for (int index = takeRun(); index >= 0; index = takeRun()) {
+                addWorker();
+                long began = System.nanoTime();
+                boolean succeeded = handle.test(runs.get(index));
+                endRun(index, succeeded, System.nanoTime() - began);
+                // An interrupt that a handler has left behind must not fail the worker's next run.
+                Thread.interrupted();
             }
-            slowest.accumulateAndGet(System.nanoTime() - began, Math::max);
-        }, pool)).toArray(CompletableFuture<?>[]::new);
-        pool.shutdown();
-        long left = areTimers ? Long.MAX_VALUE : (long) (nanos * RESPONSE_SHARE) - (System.nanoTime() - start);
-        Background.await(CompletableFuture.allOf(attempts), Duration.ofNanos(left));
-        return runs.stream().filter(run -> !done.contains(run)).map(Run::id).toList();
+        } finally {
+            endWorker(hasPermit);
+        }
+    }
+
+    /** Returns the index of the next run, or -1 if there is none or no time for it. */
+    private synchronized int takeRun() {
+        boolean hasTime = elapsedNanos() + slowestNanos < timeoutNanos * WORK_SHARE;
+        return hasTime && next < runs.size() ? next++ : -1;
+    }
+
+    private synchronized void endRun(int index, boolean succeeded, long tookNanos) {
+        isDone[index] = succeeded;
+        slowestNanos = Math.max(slowestNanos, tookNanos);
+    }
+
+    private void addWorker() {
+        synchronized (this) {
+            if (isStarting || next == runs.size() || !permits.tryAcquire()) {
+                return;
+            }
+            isStarting = true;
+            workers++;
+        }
+
+        try {
+            Background.daemon(() -> work(true)).start();
+        } catch (OutOfMemoryError e) {
+            // The process may start no more threads. isStarting stays set, so the present workers finish the batch.
+            endWorker(true);
+        }
+    }
+
+    private synchronized void endWorker(boolean hasPermit) {
+        if (hasPermit) {
+            permits.release();
+        }
+        if (--workers == 0) {
+            ended.complete(null);
+        }
+    }
+
+    private synchronized List<String> failedIds() {
+        List<String> failed = new ArrayList<>();
+        for (int index = 0; index < runs.size(); index++) {
+            if (!isDone[index]) {
+                failed.add(runs.get(index).id());
+            }
+        }
+        return failed;
+    }
+
+    private long elapsedNanos() {
+        return System.nanoTime() - startNanos;
     }
 }

@@ -15,7 +15,7 @@ public final class Definition {
     }
 
     public static Definition at(Instant time) {
-        return schedule("at", Instant.ofEpochMilli(time.plusNanos(999_999).toEpochMilli()));
+        return schedule("at", Instant.ofEpochMilli(time.plusNanos(999_999).toEpochMilli()).toString());
     }
 
     public static Definition after(Duration delay) {
@@ -57,7 +57,7 @@ public final class Definition {
     }
 
     public Definition body(Object body) {
-        return with("/callback/body", Json.tree(body));
+        return withNode("/callback/body", Json.tree(body));
     }
 
     public Definition calendar(String name) {
@@ -106,6 +106,10 @@ public final class Definition {
         }
         // Round durations up to milliseconds, because a task must never be early.
         JsonNode node = Json.tree(value instanceof Duration time ? time.plusNanos(999_999).toMillis() + "ms" : value);
+        return withNode(pointer, node);
+    }
+
+    private Definition withNode(String pointer, JsonNode node) {
         ObjectNode copy = fields.deepCopy();
         int last = pointer.lastIndexOf('/');
         (last == 0 ? copy : copy.withObject(pointer.substring(0, last))).set(pointer.substring(last + 1), node);

@@ -6,6 +6,7 @@ import com.fasterxml.jackson.databind.ObjectMapper;
 import com.fasterxml.jackson.databind.SerializationFeature;
 import com.fasterxml.jackson.databind.cfg.JsonNodeFeature;
 import com.fasterxml.jackson.databind.node.ObjectNode;
+import com.fasterxml.jackson.databind.node.TextNode;
 import com.fasterxml.jackson.datatype.jsr310.JavaTimeModule;
 import java.io.IOException;
 import java.lang.reflect.Type;
@@ -31,11 +32,16 @@ final class Json {
     }
 
     static JsonNode tree(Object value) {
-        return MAPPER.valueToTree(value);
+        // Most values are strings, for which the mapper's serializer and parser are a detour.
+        return value instanceof String text ? TextNode.valueOf(text) : MAPPER.valueToTree(value);
     }
 
     static byte[] bytes(Object value) {
-        String text = value instanceof Encoded encoded ? encoded.text : tree(value).toString();
+        String text = switch (value) {
+            case Encoded encoded -> encoded.text;
+            case JsonNode node -> node.toString();
+            default -> tree(value).toString();
+        };
         return text.getBytes(StandardCharsets.UTF_8);
     }
 
@@ -55,6 +61,11 @@ final class Json {
         if (node.isNull() && MAPPER.constructType(type).isPrimitive()) {
             throw new IllegalArgumentException("there is no body, but the handler takes a " + type.getTypeName());
         }
-        return MAPPER.convertValue(node, MAPPER.constructType(type));
+
+        try {
+            return MAPPER.readValue(MAPPER.treeAsTokens(node), MAPPER.constructType(type));
+        } catch (IOException e) {
+            throw new IllegalArgumentException(e.getMessage(), e);
+        }
     }
 }

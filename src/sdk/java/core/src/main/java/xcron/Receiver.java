@@ -10,6 +10,7 @@ import java.util.Set;
 import java.util.TreeMap;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentHashMap;
+import java.util.concurrent.Semaphore;
 import java.util.concurrent.atomic.AtomicBoolean;
 import java.util.function.BiConsumer;
 import java.util.function.Function;
@@ -23,6 +24,9 @@ public final class Receiver {
     public static final int BODY_BYTES_MAX = 4 << 20;
 
     private static final int JOBS_MAX = 100;
+    /** The default limit on the threads of all batches: a little more than the 200 that Tomcat has for requests. */
+    private static final int BATCH_THREADS = 256;
+    private static final Reply DONE = reply(200, TimerResponse.DONE);
     /**
      * How long the HTTP response to a job's callback waits for the job's claim (its request to xcron for the sole right
      * to run). If the claim is refused in that time, the response is an error, which shows in the run's history.
@@ -46,22 +50,39 @@ public final class Receiver {
     private final Verifier verifier;
     private final Sender reports;
     private final RunStore store;
-    private final int batchConcurrency;
+    /** Returns the permits for the further workers of a batch with this handler. */
+    private final Function<Handler, Semaphore> batchPermits;
     private final Set<Job> jobs = ConcurrentHashMap.newKeySet();
     private boolean isClosing;
 
     /**
      * Creates a receiver. {@code secret} verifies callbacks, and is the output of {@code xcron secret URL}. Long jobs
-     * send their heartbeats and results to the nodes that {@code client} uses.
+     * send their heartbeats and results to the nodes that {@code client} uses. The runs of batches are handled
+     * concurrently, on up to 256 threads that all batches share, and one more for each batch.
      */
+    public Receiver(String secret, Xcron client, RunStore store) {
+        this(secret, client, store, sharedPermits());
+    }
+
+    /** Creates a receiver that handles up to {@code batchConcurrency} runs of each batch at once. */
     public Receiver(String secret, Xcron client, RunStore store, int batchConcurrency) {
         if (batchConcurrency < 1) {
             throw new IllegalArgumentException("batchConcurrency must be at least 1");
         }
+        this(secret, client, store, _ -> new Semaphore(batchConcurrency - 1));
+    }
+
+    private Receiver(String secret, Xcron client, RunStore store, Function<Handler, Semaphore> batchPermits) {
         verifier = new Verifier(secret);
         reports = client.withToken("").sender();
         this.store = store;
-        this.batchConcurrency = batchConcurrency;
+        this.batchPermits = batchPermits;
+    }
+
+    private static Function<Handler, Semaphore> sharedPermits() {
+        Semaphore shared = new Semaphore(BATCH_THREADS);
+        // Timers run one at a time, because a process admits only a few.
+        return handler -> handler instanceof Timers ? new Semaphore(0) : shared;
     }
 
     /**
@@ -106,8 +127,9 @@ public final class Receiver {
                 return run(handler, run, headers.containsKey("xcron-report-url") ? new Job(reports, run) : null);
             }
             String timeout = headers.getOrDefault("xcron-timeout", "");
-            var failed = Batch.run(runs, timeout, batchConcurrency, handler instanceof Timers,
+            var batch = new Batch(runs, timeout, batchPermits.apply(handler),
                     run -> run(handler, run, null).status == 200);
+            List<String> failed = batch.run(handler instanceof Timers);
             return new Reply(200, Json.tree(Map.of("failed", failed)).toString());
         } catch (IllegalArgumentException | DateTimeException e) {
             return reply(400, "not a callback of xcron: " + e.getMessage());
@@ -192,7 +214,9 @@ public final class Receiver {
         } finally {
             finish(handler, run, succeeded);
         }
-        return reply(200, run.timerResponse().detail());
+
+        String detail = run.timerResponse().detail();
+        return detail.equals(TimerResponse.DONE) ? DONE : reply(200, detail);
     }
 
     private Reply start(Handler handler, Run run, Job job) {

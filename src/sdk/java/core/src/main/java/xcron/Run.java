@@ -7,6 +7,7 @@ import java.time.Instant;
 import java.util.List;
 import java.util.concurrent.CancellationException;
 import java.util.function.Function;
+import java.util.regex.Pattern;
 import java.util.stream.IntStream;
 
 /**
@@ -17,6 +18,12 @@ public final class Run {
     static final String TEST_ID_PREFIX = "7e577e577e577e57";
 
     private static final System.Logger LOG = System.getLogger("xcron.run");
+    private static final Pattern NAME = Pattern.compile("[!-~]{1,120}");
+
+    private record ParsedTime(String text, Instant instant) { }
+
+    /** The latest due time. The runs of a burst share theirs, and parsing it is a fifth of the work for a run. */
+    private static volatile ParsedTime latestDue = new ParsedTime("1970-01-01T00:00:00Z", Instant.EPOCH);
 
     private final String id;
     private final String namespace;
@@ -34,7 +41,7 @@ public final class Run {
         id = name(item.path("id").textValue());
         namespace = name(headers.apply("xcron-namespace"));
         task = name(item.path("task").textValue());
-        due = Instant.parse(item.path("due").asText());
+        due = parseDue(item.path("due").asText());
         generation = Long.parseLong(item.path("generation").asText());
         body = item.path("body");
         this.headers = headers;
@@ -55,9 +62,18 @@ public final class Run {
         return IntStream.range(0, json.size()).mapToObj(index -> new Run(json.get(index), headers)).toList();
     }
 
+    private static Instant parseDue(String text) {
+        ParsedTime parsed = latestDue;
+        if (!parsed.text.equals(text)) {
+            parsed = new ParsedTime(text, Instant.parse(text));
+            latestDue = parsed;
+        }
+        return parsed.instant;
+    }
+
     /** Validates an id or a name. The length is limited, because the run store keeps these values. */
     private static String name(String text) {
-        if (text == null || !text.matches("[!-~]{1,120}")) {
+        if (text == null || !NAME.matcher(text).matches()) {
             throw new IllegalArgumentException("an id is missing or invalid");
         }
         return text;

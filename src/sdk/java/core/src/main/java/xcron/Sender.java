@@ -121,7 +121,8 @@ record Sender(HttpClient http, List<String> nodes, AtomicInteger current, String
         long deadlineNanos = System.nanoTime() + timeout.toNanos();
         try {
             // Use the blocking send, because on one or two cores sendAsync would start a new thread for each response.
-            return read(http.send(request, info -> new BoundedBody(deadlineNanos)));
+            HttpResponse<BoundedBody> response = http.send(request, _ -> new BoundedBody());
+            return read(response, response.body().await(deadlineNanos));
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
             return new Failure(new XcronException("interrupted while waiting for " + node, e), true, true, true, 0);
@@ -152,11 +153,10 @@ record Sender(HttpClient http, List<String> nodes, AtomicInteger current, String
         }
     }
 
-    private static Object read(HttpResponse<byte[]> response) {
+    private static Object read(HttpResponse<?> response, byte[] body) {
         int status = response.statusCode();
         boolean isJson = JSON_TYPE.matcher(response.headers().firstValue("content-type").orElse("")).find();
-        JsonNode json = isJson
-                ? Json.parse(response.body()) : Json.tree(new String(response.body(), StandardCharsets.UTF_8));
+        JsonNode json = isJson ? Json.parse(body) : Json.tree(new String(body, StandardCharsets.UTF_8));
         if (status / 100 == 2 && !json.isMissingNode()) {
             return json;
         }

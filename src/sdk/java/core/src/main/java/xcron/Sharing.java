@@ -9,7 +9,6 @@ import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ExecutionException;
 import java.util.concurrent.Executor;
 import java.util.concurrent.Executors;
-import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.Function;
 import java.util.stream.Collectors;
 
@@ -23,20 +22,15 @@ import java.util.stream.Collectors;
  */
 final class Sharing {
     /**
-     * Automatic batching starts above this many concurrent creates. Up to then, separate requests have lower latency.
-     */
-    private static final int ALONE_MAX = 8;
-    /**
-     * Once this many batches are in flight, further calls are queued until their batch is full or {@code GATHER} has
-     * passed.
+     * Once this many requests are in flight, further calls are queued until one ends, their batch is full, or {@code
+     * GATHER} has passed. Up to then, the automatic mode gives each create its own request.
      */
     private static final int IN_FLIGHT = 2;
     private static final Duration GATHER = Duration.ofMillis(10);
-    private static final int ITEMS_MAX = 100;
-    /**
-     * The longest item to batch. A longer one gets its own request, so that a batch stays below a node's request size
-     * limit of 4 MiB.
-     */
+    private static final int ITEMS_MAX = 500;
+    /** A batch with this many characters is full, so that it stays below the 1 MiB that nginx accepts by default. */
+    private static final int BATCH_LENGTH_MAX = 256 << 10;
+    /** The longest item to batch. A longer one gets its own request. */
     private static final int ITEM_LENGTH_MAX = 8_192;
     /** How long automatic batching stays off after a proxy has blocked a batch request. */
     private static final Duration BLOCKED = Duration.ofMinutes(1);
@@ -64,8 +58,8 @@ final class Sharing {
     private final Sender sender;
     private final String target;
     private final Mode mode;
-    private final AtomicInteger shareableCalls = new AtomicInteger();
     private final List<Call> waiting = new ArrayList<>();
+    private int waitingLength;
     private int inFlight;
     private volatile boolean hasBatchSucceeded;
     private volatile long blockedUntilNanos = System.nanoTime();
@@ -88,20 +82,30 @@ final class Sharing {
         if (mode == Mode.OFF || mode == Mode.AUTOMATIC && isDelete) {
             return alone.apply(null);
         }
-        boolean isBusy = shareableCalls.incrementAndGet() > ALONE_MAX;
-        try {
-            if (mode == Mode.AUTOMATIC && (!isBusy || System.nanoTime() - blockedUntilNanos < 0)) {
+        if (mode == Mode.AUTOMATIC && tryBeginAlone()) {
+            try {
                 return alone.apply(null);
+            } finally {
+                onRequestEnd();
             }
-            String json = item.toString();
-            if (json.length() > ITEM_LENGTH_MAX) {
-                return alone.apply(null);
-            }
-            Outcome outcome = share(new Call(json, isDelete, new CompletableFuture<>()));
-            return outcome.result == null ? alone.apply(outcome.failed) : outcome.result;
-        } finally {
-            shareableCalls.decrementAndGet();
         }
+
+        String json = item.toString();
+        if (json.length() > ITEM_LENGTH_MAX) {
+            return alone.apply(null);
+        }
+        Outcome outcome = share(new Call(json, isDelete, new CompletableFuture<>()));
+        return outcome.result == null ? alone.apply(outcome.failed) : outcome.result;
+    }
+
+    /** Returns whether the caller should send its own request, and then call {@link #onRequestEnd}. */
+    private synchronized boolean tryBeginAlone() {
+        boolean isBlocked = System.nanoTime() - blockedUntilNanos < 0;
+        if (inFlight >= IN_FLIGHT && !isBlocked) {
+            return false;
+        }
+        inFlight++;
+        return true;
     }
 
     private Outcome share(Call call) {
@@ -114,7 +118,9 @@ final class Sharing {
         } catch (InterruptedException e) {
             Thread.currentThread().interrupt();
             synchronized (this) {
-                waiting.remove(call);
+                if (waiting.remove(call)) {
+                    waitingLength -= call.json.length();
+                }
             }
             throw new XcronException.UnknownOutcome(new XcronException("the thread was interrupted", null));
         } catch (ExecutionException e) {
@@ -125,7 +131,8 @@ final class Sharing {
     /** Queues the call, and sends the batch if it need not wait. Returns the number of calls still queued. */
     private synchronized int enqueue(Call call) {
         waiting.add(call);
-        if (inFlight < IN_FLIGHT || waiting.size() >= ITEMS_MAX) {
+        waitingLength += call.json.length();
+        if (inFlight < IN_FLIGHT || waiting.size() >= ITEMS_MAX || waitingLength >= BATCH_LENGTH_MAX) {
             flush();
         }
         return waiting.size();
@@ -137,7 +144,7 @@ final class Sharing {
         }
     }
 
-    private synchronized void onBatchEnd() {
+    private synchronized void onRequestEnd() {
         if (--inFlight < IN_FLIGHT && !waiting.isEmpty()) {
             flush();
         }
@@ -147,6 +154,7 @@ final class Sharing {
         List<Call> calls = List.copyOf(waiting);
         SENDERS.execute(() -> sendAll(calls));
         waiting.clear();
+        waitingLength = 0;
         inFlight++;
     }
 
@@ -162,7 +170,7 @@ final class Sharing {
             calls.stream().filter(call -> !call.outcome.isDone())
                     .forEach(call -> handleUnknownOutcome(call,
                             new XcronException("the batch has no result for this call", null)));
-            onBatchEnd();
+            onRequestEnd();
         }
     }
 

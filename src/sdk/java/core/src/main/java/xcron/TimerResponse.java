@@ -7,8 +7,10 @@ import java.util.function.BiConsumer;
  * receiver when the application has wrapped the timers in a handler of its own.
  */
 final class TimerResponse {
+    static final String DONE = "done";
+
     private final BiConsumer<String, String> setHeader;
-    private String detail = "done";
+    private String detail = DONE;
 
     TimerResponse(BiConsumer<String, String> setHeader) {
         this.setHeader = setHeader;

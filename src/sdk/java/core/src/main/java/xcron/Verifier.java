@@ -9,12 +9,15 @@ import java.util.Base64;
 import java.util.List;
 import java.util.Map;
 import java.util.Objects;
+import java.util.regex.Pattern;
 import javax.crypto.Mac;
 import javax.crypto.spec.SecretKeySpec;
 
 /** Verifies Standard Webhooks signatures. */
 final class Verifier {
     private static final long TOLERANCE_SECS = 300;
+    private static final Pattern ID = Pattern.compile("[\\w-]+");
+    private static final Pattern TIMESTAMP = Pattern.compile("\\d{1,15}");
 
     private final List<SecretKeySpec> keys = new ArrayList<>();
 
@@ -31,13 +34,21 @@ final class Verifier {
         String id = headers.getOrDefault("webhook-id", "");
         String timestamp = headers.getOrDefault("webhook-timestamp", "");
         // Reject dots in the id: the signed text could otherwise be split into another id, timestamp and body.
-        if (!id.matches("[\\w-]+") || !timestamp.matches("\\d{1,15}")
+        if (!ID.matcher(id).matches() || !TIMESTAMP.matcher(timestamp).matches()
                 || Math.abs(now.getEpochSecond() - Long.parseLong(timestamp)) > TOLERANCE_SECS) {
             return false;
         }
-        List<String> given = List.of(headers.getOrDefault("webhook-signature", "").split(" "));
-        return keys.stream().map(key -> sign(key, id + "." + timestamp + ".", body)).anyMatch(right ->
-                given.stream().anyMatch(one -> MessageDigest.isEqual(right, one.getBytes(StandardCharsets.UTF_8))));
+
+        String[] signatures = headers.getOrDefault("webhook-signature", "").split(" ");
+        for (SecretKeySpec key : keys) {
+            byte[] expected = sign(key, id + "." + timestamp + ".", body);
+            for (String signature : signatures) {
+                if (MessageDigest.isEqual(expected, signature.getBytes(StandardCharsets.UTF_8))) {
+                    return true;
+                }
+            }
+        }
+        return false;
     }
 
     private static byte[] sign(SecretKeySpec key, String prefix, byte[] body) {

@@ -73,7 +73,7 @@ public final class Xcron {
 
     /**
      * Returns a client that combines concurrent deletes, and creates that have an id, into batch requests. By default,
-     * only such creates are batched, and only while many are in progress.
+     * only such creates are batched, and only while two requests for others are in flight.
      */
     public Xcron withSharedRequests() {
         return new Xcron(sender, namespace, Sharing.Mode.EXPLICIT);

@@ -28,7 +28,7 @@ class DefaultClientTest {
     private static final HttpHandler CREATED = respond(201, "{'id':'a','revision':1}");
 
     private final List<String> sent = new CopyOnWriteArrayList<>();
-    private final CountDownLatch hanging = new CountDownLatch(8);
+    private final CountDownLatch hanging = new CountDownLatch(2);
     private final ExecutorService callers = Executors.newCachedThreadPool();
     private HttpServer server;
 
@@ -60,9 +60,9 @@ class DefaultClientTest {
         return new Xcron("http://127.0.0.1:" + server.getAddress().getPort()).withLimits(Duration.ofMinutes(2), 1);
     }
 
-    /** Keeps eight creates in progress, so that the client shares further ones. */
+    /** Keeps two creates in progress, so that the client shares further ones. */
     private Xcron busy(Xcron client) throws InterruptedException {
-        for (int count = 0; count < 8; count++) {
+        for (int count = 0; count < 2; count++) {
             callers.submit(() -> client.create("hangs", TASK));
         }
         hanging.await();
@@ -83,6 +83,15 @@ class DefaultClientTest {
         client.create("a", TASK.period("day"));
         client.delete("a");
         assertEquals(List.of("batch", "single", "single", "single"), sent);
+    }
+
+    @Test
+    void aLoneCreateSendsItsOwnRequest() throws Exception {
+        Xcron client = connect(CREATED, CREATED);
+        for (int count = 0; count < 3; count++) {
+            client.create("a", TASK);
+        }
+        assertEquals(List.of("single", "single", "single"), sent);
     }
 
     @Test

@@ -52,11 +52,14 @@ final class XcronEndpoint
         handlers.addTimersWithoutHandlers();
         boolean needsStore = !handlers.routes.values().stream().allMatch(Handler::deduplicates);
         RunStore store = needsStore ? beans.getBean(RunStore.class) : new MemoryStore();
-        receiver = new Receiver(properties.secret(), beans.getBean(Xcron.class), store, properties.batchConcurrency());
+        Xcron client = beans.getBean(Xcron.class);
+        receiver = properties.batchConcurrency() == null ? new Receiver(properties.secret(), client, store)
+                : new Receiver(properties.secret(), client, store, properties.batchConcurrency());
     }
 
     void serve(HttpServletRequest request, HttpServletResponse response) throws IOException {
-        String name = request.getRequestURI().replaceAll(".*/", "");
+        String path = request.getRequestURI();
+        String name = path.substring(path.lastIndexOf('/') + 1);
         Handler handler = handlers.routes.get(name);
         Receiver.Reply reply = new Receiver.Reply(404, "{\"detail\":\"this instance has no handler of that name\"}");
         if (receiver != null) {

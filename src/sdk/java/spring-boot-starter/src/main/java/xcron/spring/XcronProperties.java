@@ -28,7 +28,7 @@ import xcron.Timers;
  * @param createTables Whether to create missing tables at startup. That is safe in several instances at once.
  * @param lease How long the SQL store reserves a run for a process that has stopped renewing its lease.
  * @param grace How long a shutdown waits before it cancels running jobs.
- * @param batchConcurrency How many runs of one batch are handled at once.
+ * @param batchConcurrency How many runs of one batch are handled at once. By default, all batches share 256 threads.
  * @param uncheckedHandlers Handlers that may start despite another scheduler's annotation or return type.
  * @param timers Settings of transactional timers.
  */
@@ -46,7 +46,7 @@ record XcronProperties(
         boolean createTables,
         @DefaultValue("15s") Duration lease,
         @DefaultValue("10s") Duration grace,
-        @DefaultValue("1") int batchConcurrency,
+        Integer batchConcurrency,
         @DefaultValue Set<String> uncheckedHandlers,
         @DefaultValue TimerSettings timers) {
     static final String PATH = "/xcron/";
