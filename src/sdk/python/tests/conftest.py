@@ -2,10 +2,12 @@ import asyncio
 import os
 import uuid
 
+import httpx
 import pytest
 from support import Blocking, Recorder, cluster
 
 import xcron
+from xcron._httpx import AsyncHttpxTransport
 from xcron.testing import serve
 
 # The developer's settings for a real cluster must not reach a test.
@@ -30,6 +32,14 @@ def connect(request):
         yield connect
         for client in clients:
             client.close()
+
+
+@pytest.fixture
+def pool_on_httpx(monkeypatch):
+    """Makes an asyncio client with default options send through httpx, where a test can intercept its requests."""
+    monkeypatch.setattr(
+        "xcron._drivers.AsyncPool", lambda tls: AsyncHttpxTransport(httpx.AsyncHTTPTransport(verify=tls))
+    )
 
 
 @pytest.fixture(scope="session")

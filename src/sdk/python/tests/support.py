@@ -3,6 +3,7 @@
 import base64
 import hmac
 import inspect
+import json
 import os
 import socket
 import subprocess
@@ -115,6 +116,13 @@ def signed(body=b"{}", *, id="run1", generation=1, task="task", secret=SECRET, a
         "Xcron-Generation": str(generation),
     }
     return headers | (extra or {}), body
+
+
+def batch_of(ids, timeout=None, age=0):
+    """The headers and body of a batch, with one task for each run."""
+    run = {"due": "2027-01-01T00:00:00Z", "attempt": 1, "generation": 1, "body": None}
+    body = json.dumps([run | {"id": id, "task": id} for id in ids]).encode()
+    return signed(body, age=age, extra={"xcron-batch": str(len(ids)), "xcron-timeout": timeout or ""})
 
 
 def problem(status, code, retry="never", certainty="not_done", headers=None, detail=""):

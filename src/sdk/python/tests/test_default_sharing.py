@@ -10,8 +10,8 @@ from support import problem
 import xcron
 
 TASK = {"schedule": {"after": "1h"}, "callback": {"url": "http://127.0.0.1:9000/"}}
-# The first eight concurrent creates travel alone, so the last two of these share a request.
-IDS = [f"o{number}" for number in range(10)]
+# The first two concurrent creates travel alone, so the last two of these share a request.
+IDS = [f"o{number}" for number in range(4)]
 CREATED = [{"id": name, "revision": 1} for name in IDS]
 
 
@@ -36,7 +36,7 @@ def respond(make):
 
 
 @pytest.fixture
-def run(node, namespace, monkeypatch):
+def run(node, namespace, monkeypatch, pool_on_httpx):
     """Runs `work` with a client whose requests pass through proxies. Returns its result, and the requests' counts."""
 
     def run(work, on_batch=forward, on_single=forward, **options):
@@ -57,22 +57,22 @@ def run(node, namespace, monkeypatch):
     return run
 
 
-def test_creates_beyond_eight_share_a_request_and_deletes_never_do(run):
+def test_creates_beyond_two_share_a_request_and_deletes_never_do(run):
     async def work(client):
         created = await create_all(client)
         await asyncio.gather(*map(client.delete_task, IDS))
         return created
 
-    assert run(work) == (CREATED, {"batches": 1, "singles": 18})
+    assert run(work) == (CREATED, {"batches": 1, "singles": 6})
 
 
 @pytest.mark.parametrize("options", [{"retries": 0}, {"timeout": 9.9}, {"transport": httpx.AsyncHTTPTransport()}])
 def test_an_impatient_client_or_a_custom_transport_shares_nothing(run, options):
-    assert run(create_all, **options) == (CREATED, {"singles": 10})
+    assert run(create_all, **options) == (CREATED, {"singles": 4})
 
 
 def test_sharing_can_be_turned_off(run):
-    assert run(lambda client: create_all(client.with_shared_requests(False))) == (CREATED, {"singles": 10})
+    assert run(lambda client: create_all(client.with_shared_requests(False))) == (CREATED, {"singles": 4})
 
 
 @pytest.mark.parametrize("status", [200, 403, 502])
@@ -80,7 +80,7 @@ def test_a_proxy_that_blocks_batches_fails_no_call_and_gets_no_second_batch(run,
     async def work(client):
         return await create_all(client) + await create_all(client)
 
-    assert run(work, respond(lambda: httpx.Response(status))) == (CREATED * 2, {"batches": 1, "singles": 20})
+    assert run(work, respond(lambda: httpx.Response(status))) == (CREATED * 2, {"batches": 1, "singles": 8})
 
 
 @pytest.mark.parametrize(
@@ -97,13 +97,13 @@ def test_a_wrong_create_fails_alone_and_keeps_its_certainty(run, proxy, error):
 def test_a_create_whose_item_has_an_unknown_outcome_is_retried(run):
     results = [{"problem": problem(504, "timeout", "later", "unknown").json()}] * 2
     proxy = respond(lambda: httpx.Response(200, json={"results": results}))
-    assert run(create_all, proxy) == (CREATED, {"batches": 1, "singles": 10})
+    assert run(create_all, proxy) == (CREATED, {"batches": 1, "singles": 4})
 
 
 def test_under_a_rate_limit_the_shared_request_counts_as_each_first_attempt(run):
     limited = respond(lambda: problem(429, "too_many", "later", headers={"retry-after": "0"}))
     errors, sent = run(create_all, limited, limited, retries=1)
-    assert ([error.status for error in errors], sent) == ([429] * 10, {"batches": 1, "singles": 8 * 2 + 2})
+    assert ([error.status for error in errors], sent) == ([429] * 4, {"batches": 1, "singles": 2 * 2 + 2})
 
 
 def test_a_delete_does_not_overtake_a_shared_create(run):
@@ -111,7 +111,7 @@ def test_a_delete_does_not_overtake_a_shared_create(run):
         await asyncio.sleep(0.2)
         return await send()
 
-    results, _ = run(lambda client: asyncio.gather(create_all(client), client.delete_task("o9")), delay)
+    results, _ = run(lambda client: asyncio.gather(create_all(client), client.delete_task("o3")), delay)
     assert results == [CREATED, {"deleted": True, "fired": "no"}]
 
 

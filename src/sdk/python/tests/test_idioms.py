@@ -14,7 +14,7 @@ import pytest
 from django.conf import settings
 from django.db import connection
 from django.test import RequestFactory
-from support import PATIENCE, SECRET, signed
+from support import PATIENCE, SECRET, batch_of, signed
 
 import xcron
 import xcron.django
@@ -66,15 +66,9 @@ def test_a_django_run_counts_only_once_its_transaction_has_committed():
     assert sql("SELECT * FROM parts").fetchall() == [(1, 1)]
 
 
-def batch(ids, timeout, age=0):
-    run = {"due": "2027-01-01T00:00:00Z", "attempt": 1, "generation": 1, "body": None}
-    body = json.dumps([run | {"id": id, "task": id} for id in ids]).encode()
-    return signed(body, age=age, extra={"xcron-batch": str(len(ids)), "xcron-timeout": timeout})
-
-
 def test_with_threads_a_run_that_hangs_does_not_hold_up_its_batch():
     receiver, gate = xcron.Receiver(SECRET, batch_concurrency=2), threading.Event()
-    response = receiver.handle(lambda run: run.id == "a" and gate.wait(), *batch("abc", "2"))
+    response = receiver.handle(lambda run: run.id == "a" and gate.wait(), *batch_of("abc", "2"))
     gate.set()
     assert json.loads(response.body) == {"failed": ["a"]}
 
@@ -83,7 +77,7 @@ def test_a_batch_that_has_waited_out_its_timeout_starts_nothing():
     receiver, runs = xcron.Receiver(SECRET), []
     # The first only shows that the node's clock is behind.
     for id, age in ("a", 100), ("b", 120):
-        receiver.handle(lambda run: runs.append(run.id), *batch(id, "10", age))
+        receiver.handle(lambda run: runs.append(run.id), *batch_of(id, "10", age))
     assert runs == ["a"]
 
 

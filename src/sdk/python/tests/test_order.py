@@ -42,7 +42,7 @@ class SlowNode:
 
 
 @pytest.fixture
-def slow(monkeypatch):
+def slow(monkeypatch, pool_on_httpx):
     node = SlowNode()
     monkeypatch.setattr(httpx.AsyncHTTPTransport, "handle_async_request", lambda _, request: node.handle(request))
     return node

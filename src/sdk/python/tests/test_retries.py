@@ -217,6 +217,9 @@ def test_invalid_settings_are_refused(script, options):
     [
         lambda client: client.get_task(""),
         lambda client: client.request("GET", ".b.test/"),
+        lambda client: client.request("GET /", "/"),
+        lambda client: client.request("GET", "/", headers={"a\r\nb": "c"}),
+        lambda client: client.request("GET", "/", headers={"Content-Length": "1"}),
         lambda client: client.run_task("a", idempotency_key=""),
         lambda client: client.create_task(callback={"body": float("nan")}),
         lambda client: client.create_task(callback={"body": b"bytes"}),

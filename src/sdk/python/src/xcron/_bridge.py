@@ -9,9 +9,9 @@ import contextvars
 import inspect
 import math
 import threading
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Coroutine
 from concurrent.futures import Future
-from typing import Any
+from typing import Any, cast
 
 from ._deadlines import current_deadline
 
@@ -26,6 +26,15 @@ def loop_context() -> contextvars.Context:
     context = contextvars.copy_context()
     context.run(APP_LOOP.set, asyncio.get_running_loop())
     return context
+
+
+def run_blocking[T](coroutine: Coroutine[Any, Any, T]) -> T:
+    """Runs a coroutine that blocks instead of suspending, so that threads can use logic that is written for asyncio."""
+    try:
+        coroutine.send(None)
+    except StopIteration as end:
+        return cast(T, end.value)
+    raise AssertionError("the coroutine has suspended")
 
 
 def is_driven() -> bool:

@@ -1,10 +1,13 @@
 """The API's operations: each function describes a request, and both clients turn it into a method."""
 
+import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from datetime import datetime, timedelta
 from typing import Any, Literal, NotRequired, Unpack
 from urllib.parse import quote
+
+import httpx
 
 from . import types as t
 from ._errors import IncompleteListError
@@ -15,6 +18,8 @@ READ, IDEMPOTENT, UNREPEATABLE = Effect.READ, Effect.IDEMPOTENT, Effect.UNREPEAT
 # Makes a PUT remove a fixed delay that it omits. Fields such as `period` are not listed, so a PUT that omits
 # them keeps them.
 _KNOWN_FIELDS = {"xcron-known-fields": "schedule.fixed_delay"}
+# A method or a header's name.
+_TOKEN = re.compile(r"[A-Za-z0-9!#$%&'*+.^_`|~-]+")
 
 
 class TaskWritten(t.TaskRevision):
@@ -47,7 +52,7 @@ class Pages[T]:
 def _path(kind: str, name: str, action: str = "") -> str:
     if not name:
         raise ValueError("an id or name must not be empty")
-    # Escape "." and "..", which httpx would otherwise resolve as relative path segments.
+    # Escape "." and "..", which httpx or a proxy would otherwise resolve as relative path segments.
     segment = name.replace(".", "%2E") if name in (".", "..") else quote(name, safe=":")
     return f"/v1/{kind}/{segment}{action}"
 
@@ -79,6 +84,13 @@ def request(
     # Without a leading slash, the path would extend the host name, and the token could go to another host.
     if not path.startswith("/") or "?" in path or "#" in path or not path.isprintable():
         raise ValueError("the path must start with '/', and the query belongs in `params`")
+    if not all(map(_TOKEN.fullmatch, [method, *(headers or {})])):
+        raise ValueError("the method or a header's name has a character that HTTP does not allow there")
+    if any(name.lower() in ("content-length", "transfer-encoding") for name in headers or {}):
+        raise ValueError("the client sets the length of the body itself")
+
+    # Escape spaces and other characters that a request line cannot hold.
+    path = httpx.URL("http://node" + path).raw_path.decode()
     method = method.upper()
     effect = READ if method in ("GET", "HEAD") else IDEMPOTENT if idempotent else UNREPEATABLE
     return Call(

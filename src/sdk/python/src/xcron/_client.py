@@ -7,19 +7,20 @@ import os
 import ssl
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Sequence
 from dataclasses import replace
-from functools import cached_property
+from functools import cached_property, partial
 from typing import Any, Concatenate, Self, cast
 
 import httpx
 
 from . import _calls
+from ._bridge import run_blocking
 from ._calls import Pages
-from ._drivers import per_process, send, send_async, tls_context
+from ._drivers import async_transports, send, send_async, tls_context, transports
 from ._exchange import Call, Settings, header_value, parse_endpoints
+from ._http import AsyncTransport, Transport
 from ._order import Earlier, WriteOrder
-from ._pool import TransportPool
 from ._process import PerProcess
-from ._sharing import Sharing
+from ._sharing import AsyncSharing, Sharing, ThreadSharing
 
 
 def _describe(method: Callable[..., object], call: Callable[..., object]) -> None:
@@ -32,7 +33,10 @@ def _describe(method: Callable[..., object], call: Callable[..., object]) -> Non
 
 def _method[**P, T](call: Callable[P, Call[T]]) -> Callable[Concatenate[Client, P], T]:
     def method(self: Client, /, *args: P.args, **kwargs: P.kwargs) -> T:
-        return send(self._transport, self._settings, call(*args, **kwargs))
+        made = call(*args, **kwargs)
+        if self._sharing and made.as_item:
+            return cast(T, run_blocking(self._sharing.get().send(made)))
+        return send(self._transport, self._settings, made)
 
     _describe(method, call)
     return method
@@ -70,7 +74,12 @@ def _async_iterator[**P, T](call: Callable[P, Pages[T]]) -> Callable[Concatenate
     return method
 
 
-class _BaseClient[Transport]:
+class _BaseClient[Httpx, Wire]:
+    """`Httpx` is the kind of transport that a user may pass, and `Wire` the kind through which requests are sent."""
+
+    _new_transports: Callable[[Httpx | None, Callable[[], ssl.SSLContext]], PerProcess[Wire]]
+    _new_sharing: Callable[[Wire, Settings, bool], Sharing]
+
     def __init__(
         self,
         api: str | Sequence[str] | None = None,
@@ -81,13 +90,14 @@ class _BaseClient[Transport]:
         retries: int = Settings.retries,
         max_response_bytes: int = Settings.max_response_bytes,
         ca_file: str | os.PathLike[str] | None = None,
-        transport: Transport | None = None,
+        transport: Httpx | None = None,
     ) -> None:
         """`api` is the URL of one node or several. `timeout` is in seconds, for each attempt.
 
         - `retries` is the number of further attempts after every node has been tried once.
         - `ca_file` has additional certificates to trust. Python requires `keyUsage` in a CA.
-        - `transport` is an httpx transport, for a proxy or a mock. The client closes it.
+        - `transport` is an httpx transport, for a proxy, a mock or tracing. The client closes it. Without one, the
+          client uses its own, faster connections, which libraries that patch httpx do not see.
 
         The defaults come from XCRON_API, XCRON_TOKEN, XCRON_NAMESPACE and XCRON_CA_FILE.
         An empty `token` or `namespace` means none, whatever the environment says.
@@ -108,28 +118,47 @@ class _BaseClient[Transport]:
             max_response_bytes=max_response_bytes,
         )
         self._ca_file, self._has_own_transport = ca_file, transport is not None
-        endpoints, default = self._settings.endpoints, self._default_transport
-        self._transports: PerProcess[Transport] = per_process(
-            transport, lambda: default(tls_context(endpoints, ca_file))
-        )
+        self._transports = self._new_transports(transport, partial(tls_context, self._settings.endpoints, ca_file))
+        self._use(self._settings)
 
     @property
-    def _transport(self) -> Transport:
+    def _transport(self) -> Wire:
         return self._transports.get()
+
+    def _use(self, settings: Settings) -> None:
+        """Adopts the settings, and the default sharing that they allow."""
+        self._settings = settings
+        # Batch automatically only with retries and at least the default timeout. A batch waits for its slowest item,
+        # and after a failure each call needs a retry of its own.
+        is_patient = settings.timeout >= Settings.timeout and settings.retries > 0
+        # Never batch automatically on a custom transport, which may add per-caller credentials or expect certain
+        # routes.
+        self._sharing = self._share(is_explicit=False) if is_patient and not self._has_own_transport else None
+
+    def _share(self, *, is_explicit: bool) -> PerProcess[Sharing]:
+        transports, settings, new_sharing = self._transports, self._settings, self._new_sharing
+        return PerProcess(lambda: new_sharing(transports.get(), settings, is_explicit))
 
     def _with(self, *, timeout: float, retries: int) -> Self:
         """Returns a copy with another timeout and retry count, which shares this client's connections."""
         client = copy.copy(self)
-        client._settings = replace(self._settings, timeout=timeout, retries=retries)
+        client._use(replace(self._settings, timeout=timeout, retries=retries))
         return client
 
-    @staticmethod
-    def _default_transport(tls: ssl.SSLContext) -> Transport:
-        raise NotImplementedError
+    def with_shared_requests(self, enabled: bool = True) -> Self:
+        """Returns a client that combines deletes, and creates that have an id, into batch requests.
+
+        By default, only such creates are batched, and only while more than two are in progress. With `enabled=False`,
+        the new client never batches and its calls are independent, so concurrent writes to one task can apply in any
+        order. Either way it shares this client's connections.
+        """
+        client = copy.copy(self)
+        client._sharing = self._share(is_explicit=True) if enabled else None
+        return client
 
 
-class Client(_BaseClient[httpx.BaseTransport]):
-    """A blocking client. Threads may share one, and it works after a fork.
+class Client(_BaseClient[httpx.BaseTransport, Transport]):
+    """A blocking client. Threads may share one, and it works after a fork. Their concurrent creates share requests.
 
     Arguments and results are the API's fields, as typed dictionaries from `xcron.types`. A request may hold a
     `datetime`, `date` or `timedelta`; results hold strings. A run's id is its `fire_id`.
@@ -140,9 +169,8 @@ class Client(_BaseClient[httpx.BaseTransport]):
     `timeout` is checked between reads, so a response that trickles can exceed it.
     """
 
-    @staticmethod
-    def _default_transport(tls: ssl.SSLContext) -> httpx.BaseTransport:
-        return httpx.HTTPTransport(verify=tls)
+    _new_transports = staticmethod(transports)
+    _new_sharing = ThreadSharing
 
     def close(self) -> None:
         """Closes the connections."""
@@ -208,17 +236,19 @@ class Client(_BaseClient[httpx.BaseTransport]):
     delete_alert = _method(_calls.delete_alert)
 
 
-class AsyncClient(_BaseClient[httpx.AsyncBaseTransport]):
+class AsyncClient(_BaseClient[httpx.AsyncBaseTransport, AsyncTransport]):
     """An asyncio client, with the methods of `Client`. Use it on one event loop.
 
     The writes to one task are sent in the order in which their coroutines start to run. `asyncio.create_task`
     only schedules a coroutine, so a write that you await on the next line starts before it. Start both writes as
     asyncio tasks, or await the first.
 
-    Concurrent creates share requests under load. Cancelling a write leaves its outcome unknown, so pass your own
+    Concurrent creates share requests. Cancelling a write leaves its outcome unknown, so pass your own
     `idempotency_key` if you may repeat it.
     """
 
+    _new_transports = staticmethod(async_transports)
+    _new_sharing = AsyncSharing
     _is_ordered = True
 
     @cached_property
@@ -232,42 +262,18 @@ class AsyncClient(_BaseClient[httpx.AsyncBaseTransport]):
             return cast(T, await self._sharing.get().send(call))
         return await send_async(self._transport, self._settings, call, earlier=earlier)
 
-    @cached_property
-    def _sharing(self) -> PerProcess[Sharing] | None:
-        # Batch automatically only with retries and at least the default timeout. A batch waits for its slowest item,
-        # and after a failure each call needs a retry of its own.
-        is_patient = self._settings.timeout >= Settings.timeout and self._settings.retries > 0
-        # Never batch automatically on a custom transport, which may add per-caller credentials or expect certain
-        # routes.
-        return self._new_sharing(is_explicit=False) if is_patient and not self._has_own_transport else None
-
-    def _new_sharing(self, *, is_explicit: bool) -> PerProcess[Sharing]:
-        transports, settings = self._transports, self._settings
-        return PerProcess(lambda: Sharing(transports.get(), settings, is_explicit=is_explicit))
-
     def _blocking(self) -> Client:
         """Returns a blocking client with the same settings, for threads that may run before the event loop starts."""
         if self._has_own_transport:
             raise TypeError("timers call xcron from threads, so pass a blocking Client with your transport")
         client = Client(self._settings.endpoints, ca_file=self._ca_file)
-        client._settings = self._settings
+        client._use(self._settings)
         return client
 
     def with_shared_requests(self, enabled: bool = True) -> Self:
-        """Returns a client that combines deletes, and creates that have an id, into batch requests.
-
-        By default, only such creates are batched, and only while many are in progress. With `enabled=False`, the new
-        client never batches and its calls are independent, so concurrent writes to one task can apply in any order.
-        Either way it shares this client's connections.
-        """
-        client = copy.copy(self)
+        client = super().with_shared_requests(enabled)
         client._order, client._is_ordered = self._order, enabled
-        client._sharing = self._new_sharing(is_explicit=True) if enabled else None
         return client
-
-    @staticmethod
-    def _default_transport(tls: ssl.SSLContext) -> httpx.AsyncBaseTransport:
-        return TransportPool(tls)
 
     async def aclose(self) -> None:
         """Closes the connections."""

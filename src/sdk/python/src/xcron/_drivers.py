@@ -1,24 +1,22 @@
-"""Sends the HTTP requests of an `Exchange` (one API call with its retries), either blocking or with asyncio.
-
-Both use an httpx transport rather than an `httpx.Client`, which would log every URL. The report URL of a long job
-contains a secret token.
-"""
+"""Sends the HTTP requests of an `Exchange` (one API call with its retries), either blocking or with asyncio."""
 
 import asyncio
 import os
 import ssl
 import time
 from collections.abc import Callable, Sequence
-from contextlib import aclosing, closing
 from typing import Any
 
 import httpx
 
 from ._errors import XcronError
 from ._exchange import Call, Exchange, FailedAttempt, Settings, StillWaitingError
+from ._http import AsyncTransport, Transport
+from ._httpx import AsyncHttpxTransport, HttpxTransport
+from ._pool import AsyncPool, Pool
 from ._process import PerProcess
 
-_FAILURES = (XcronError, httpx.RequestError, TimeoutError)
+FAILURES = (XcronError, httpx.RequestError, OSError)
 
 
 def tls_context(urls: Sequence[str], ca_file: str | os.PathLike[str] | None = None) -> ssl.SSLContext:
@@ -31,63 +29,60 @@ def tls_context(urls: Sequence[str], ca_file: str | os.PathLike[str] | None = No
     return context
 
 
-def per_process[T](own: T | None, default: Callable[[], T]) -> PerProcess[T]:
-    """Gives each process its own connections, using the user's transport `own` or else `default()`.
+def transports(own: httpx.BaseTransport | None, tls: Callable[[], ssl.SSLContext]) -> PerProcess[Transport]:
+    """Gives each process its own connections, through the user's transport `own` if there is one.
 
     After a fork, processes that shared a connection would read each other's responses.
     """
     parent = os.getpid()
 
-    def make() -> T:
+    def make() -> Transport:
         if isinstance(own, httpx.HTTPTransport) and os.getpid() != parent:
             # This closes only the child's copies of the sockets, and the transport opens new ones.
             own.close()
-        return default() if own is None else own
+        return Pool(tls()) if own is None else HttpxTransport(own)
 
     return PerProcess(make)
 
 
-def send[T](transport: httpx.BaseTransport, settings: Settings, call: Call[T]) -> T:
+def async_transports(
+    own: httpx.AsyncBaseTransport | None, tls: Callable[[], ssl.SSLContext]
+) -> PerProcess[AsyncTransport]:
+    """Like `transports`, for asyncio."""
+    return PerProcess(lambda: AsyncPool(tls()) if own is None else AsyncHttpxTransport(own))
+
+
+def send[T](transport: Transport, settings: Settings, call: Call[T], *, failed: FailedAttempt | None = None) -> T:
+    """Sends a call with retries and failover. `failed` is a failed batch request that counts as the first attempt."""
     exchange = Exchange(settings, call)
+    if failed:
+        time.sleep(exchange.retry_after_batch(failed))
     while True:
-        deadline = time.monotonic() + settings.timeout
         try:
-            with closing(transport.handle_request(exchange.request())) as response:
-                for chunk in response.iter_bytes():
-                    exchange.receive(chunk)
-                    # Enforce the overall deadline here, because httpx's timeout applies to each read separately.
-                    if time.monotonic() > deadline:
-                        raise TimeoutError
-            return exchange.result(response)
-        except _FAILURES as error:
+            return exchange.result(transport.send(exchange.request()))
+        except FAILURES as error:
             pause = exchange.retry(error)
         time.sleep(pause)
 
 
-async def attempt_async[T](transport: httpx.AsyncBaseTransport, exchange: Exchange[T], seconds: float) -> T:
-    async with asyncio.timeout(seconds), aclosing(await transport.handle_async_request(exchange.request())) as response:
-        async for chunk in response.aiter_bytes():
-            exchange.receive(chunk)
+async def attempt_async[T](transport: AsyncTransport, exchange: Exchange[T], seconds: float) -> T:
+    async with asyncio.timeout(seconds):
+        response = await transport.send(exchange.request())
     return exchange.result(response)
 
 
 async def send_async[T](
-    transport: httpx.AsyncBaseTransport,
+    transport: AsyncTransport,
     settings: Settings,
     call: Call[T],
     *,
     earlier: asyncio.Future[Any] | None = None,
     failed: FailedAttempt | None = None,
 ) -> T:
-    """Sends a call with retries and failover.
-
-    `earlier` is a pending write to the same task, which each attempt waits for within its timeout. `failed` is a failed
-    batch request that counts as the first attempt.
-    """
+    """Like `send`. `earlier` is a pending write to the same task, which each attempt waits for within its timeout."""
     exchange = Exchange(settings, call)
     if failed:
-        exchange.endpoint = failed.endpoint
-        await asyncio.sleep(exchange.retry(failed.error))
+        await asyncio.sleep(exchange.retry_after_batch(failed))
     while True:
         deadline = time.monotonic() + settings.timeout
         try:
@@ -98,6 +93,6 @@ async def send_async[T](
                 # Reload the endpoint, because the earlier writes may have failed over to another node.
                 earlier, exchange.endpoint = None, settings.current
             return await attempt_async(transport, exchange, deadline - time.monotonic())
-        except _FAILURES as error:
+        except FAILURES as error:
             pause = exchange.retry(error)
         await asyncio.sleep(pause)

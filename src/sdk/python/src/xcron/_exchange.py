@@ -2,12 +2,13 @@
 
 import enum
 import json
+import os
 import random
 import re
-import uuid
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from datetime import date, timedelta
+from functools import lru_cache
 from typing import Any
 
 import httpx
@@ -22,6 +23,7 @@ from ._errors import (
     XcronError,
 )
 from ._generated.routes import UNSCOPED
+from ._http import ConnectError, Request, Response
 
 # The initial and maximum delay between retries, in seconds. A leader election takes about a second.
 BACKOFF = (0.2, 2.0)
@@ -31,7 +33,7 @@ CONNECT_TIMEOUT = 3.0
 _UNSCOPED = re.compile("|".join(UNSCOPED))
 _HEADER_VALUE = re.compile(r"[!-~]([ -~]*[!-~])?")
 # These are raised before the first byte of a request is written.
-_NOT_SENT = (httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout, httpx.ProxyError)
+_NOT_SENT = (ConnectError, httpx.ConnectError, httpx.ConnectTimeout, httpx.PoolTimeout, httpx.ProxyError)
 
 
 class Effect(enum.Enum):
@@ -43,7 +45,8 @@ class Effect(enum.Enum):
     UNREPEATABLE = enum.auto()
 
 
-@dataclass(frozen=True)
+# Not frozen, because that would make each call several times as slow to construct.
+@dataclass(slots=True)
 class Call[T]:
     """A request without its endpoint, whose result is a `T`."""
 
@@ -147,15 +150,45 @@ def _query(params: Mapping[str, Any]) -> str:
     return str(httpx.QueryParams(json.loads(encode(given)))) if given else ""
 
 
+@lru_cache
+def _namespace_query(namespace: str | None) -> str:
+    return _query({"namespace": namespace})
+
+
+def _target(call: Call[Any], namespace: str | None) -> str:
+    if namespace is not None and _UNSCOPED.fullmatch(f"{call.method} {call.path}"):
+        namespace = None
+    query = _query({"namespace": namespace, **call.params}) if call.params else _namespace_query(namespace)
+    return f"{call.path}?{query}" if query else call.path
+
+
+def _headers(call: Call[Any], token: str | None) -> dict[str, str]:
+    headers = {"user-agent": "xcron-python"}
+    if call.body is not None:
+        headers["content-type"] = "application/json"
+    if token:
+        headers["authorization"] = f"Bearer {token}"
+    if call.effect is not Effect.READ:
+        headers["idempotency-key"] = os.urandom(16).hex()
+
+    for name, value in call.headers.items():
+        if value is None:
+            headers.pop(name.lower(), None)
+        else:
+            headers[name.lower()] = header_value(name, value)
+    if call.idempotency_key is not None:
+        headers["idempotency-key"] = header_value("idempotency-key", call.idempotency_key)
+    return headers
+
+
 def backoff(retries: int, longest: float = BACKOFF[1]) -> float:
     """Returns the exponential retry delay in seconds, with jitter so that clients do not all retry together."""
     return min(BACKOFF[0] * 2.0 ** min(retries, 16), longest) * random.uniform(0.5, 1)
 
 
-def rejection(response: httpx.Response, body: bytes) -> XcronError:
-    """The error for a response whose status is not a success."""
+def rejection(status: int, body: bytes, seconds: str) -> XcronError:
+    """The error for a response whose status is not a success. `seconds` is its Retry-After header."""
     # Nodes send Retry-After in seconds, never as a date.
-    seconds = response.headers.get("retry-after", "")
     retry_after = float(seconds) if re.fullmatch(r"[0-9]+", seconds) else None
     try:
         problem = json.loads(body)
@@ -163,7 +196,7 @@ def rejection(response: httpx.Response, body: bytes) -> XcronError:
         problem = None
     if isinstance(problem, dict) and problem.keys() >= {"code", "status", "detail", "certainty", "retry"}:
         return RejectedError(problem, retry_after)  # type: ignore[arg-type]
-    return UnexpectedResponseError(response.status_code, body, retry_after)
+    return UnexpectedResponseError(status, body, retry_after)
 
 
 def classify(error: XcronError) -> tuple[bool, bool, bool]:
@@ -185,8 +218,8 @@ def classify(error: XcronError) -> tuple[bool, bool, bool]:
 class Exchange[T]:
     """The state of one call across its attempts.
 
-    The I/O code sends `request()`, passes the response's body to `receive()`, and returns `result()`. After an error,
-    `retry()` returns the delay before the next attempt, or raises.
+    The I/O code sends `request()`, and returns `result()` of the response. After an error, `retry()` returns the
+    delay before the next attempt, or raises.
     """
 
     def __init__(self, settings: Settings, call: Call[T]) -> None:
@@ -196,48 +229,32 @@ class Exchange[T]:
         self._untried = len(settings.endpoints) - 1
         self._retries = 0
         self._in_doubt = False
-        self._received = bytearray()
 
-        scope = {} if _UNSCOPED.fullmatch(f"{call.method} {call.path}") else {"namespace": settings.namespace}
-        query = _query({**scope, **call.params})
-        self._target = f"{call.path}?{query}" if query else call.path
+        self._target = _target(call, settings.namespace)
         # Encode the body once, because an idempotency key deduplicates only identical requests.
         self._content = None if call.body is None else encode(call.body)
-        headers = {
-            "user-agent": "xcron-python",
-            "content-type": None if call.body is None else "application/json",
-            "authorization": f"Bearer {settings.token}" if settings.token else None,
-            "idempotency-key": None if call.effect is Effect.READ else uuid.uuid4().hex,
-            **{name.lower(): value for name, value in call.headers.items()},
-        }
-        if call.idempotency_key is not None:
-            headers["idempotency-key"] = call.idempotency_key
-        self._headers = {name: header_value(name, value) for name, value in headers.items() if value is not None}
+        self._headers = _headers(call, settings.token)
 
-    def request(self) -> httpx.Request:
-        self._received.clear()
-        # Connecting must time out before the attempt does, or a write that never left would count as unknown.
-        connect = min(CONNECT_TIMEOUT, self._settings.timeout / 3)
-        timeout = httpx.Timeout(self._settings.timeout, connect=connect, pool=connect)
-        return httpx.Request(
+    def request(self) -> Request:
+        settings = self._settings
+        return Request(
             self._call.method,
-            self._settings.endpoints[self.endpoint] + self._target,
-            headers=self._headers,
-            content=self._content,
-            extensions={"timeout": timeout.as_dict()},
+            settings.endpoints[self.endpoint],
+            self._target,
+            self._headers,
+            self._content,
+            settings.timeout,
+            # Connecting must time out before the attempt does, or a write that never left would count as unknown.
+            min(CONNECT_TIMEOUT, settings.timeout / 3),
+            settings.max_response_bytes,
         )
 
-    def receive(self, chunk: bytes) -> None:
-        if len(self._received) + len(chunk) > self._settings.max_response_bytes:
-            raise ResponseTooLargeError(f"the response exceeds {self._settings.max_response_bytes} bytes")
-        self._received += chunk
-
-    def result(self, response: httpx.Response) -> T:
-        call, body = self._call, bytes(self._received)
-        if not response.is_success:
-            raise rejection(response, body)
+    def result(self, response: Response) -> T:
+        call, body = self._call, bytes(response.body)
+        if not 200 <= response.status < 300:
+            raise rejection(response.status, body, response.header(b"retry-after"))
         result: Any
-        if call.allow_bytes and response.headers.get("content-type", "").partition(";")[0] != "application/json":
+        if call.allow_bytes and response.header(b"content-type").partition(";")[0] != "application/json":
             result = body
         else:
             try:
@@ -246,7 +263,7 @@ class Exchange[T]:
                     raise TypeError("not an object")
                 result = result[call.pick] if call.pick else result
             except (ValueError, LookupError, TypeError) as error:
-                raise UnexpectedResponseError(response.status_code, body) from error
+                raise UnexpectedResponseError(response.status, body) from error
         if self._in_doubt and call.after_doubt:
             call.after_doubt(result)
         return result  # type: ignore[no-any-return]
@@ -258,6 +275,11 @@ class Exchange[T]:
         error = kind(f"{self._settings.endpoints[self.endpoint]}: {str(cause) or type(cause).__name__}")
         error.__cause__ = cause
         return error
+
+    def retry_after_batch(self, failed: FailedAttempt) -> float:
+        """Like `retry`, for a first attempt that was an item of a batch."""
+        self.endpoint = failed.endpoint
+        return self.retry(failed.error)
 
     def retry(self, cause: Exception) -> float:
         """Returns the seconds to wait before the next attempt, or raises the call's error."""

@@ -53,6 +53,22 @@ def resolve(result: object, loop: Loop = None, is_cancelled: Callable[[], bool] 
     """
     if inspect.isawaitable(result):
         result = _wait(result, loop, is_cancelled)
+    return _checked(result)
+
+
+async def resolve_on_loop(result: object) -> object:
+    """Like `resolve`, in the running task."""
+    try:
+        return _checked(await result if inspect.isawaitable(result) else result)
+    except asyncio.CancelledError as error:
+        task = asyncio.current_task()
+        if task and task.cancelling():
+            raise
+        # The handler has awaited something that was cancelled, which is a failure like any other.
+        raise futures.CancelledError from error
+
+
+def _checked(result: object) -> object:
     if isinstance(result, Exception):
         raise result
     status = result.status if isinstance(result, Response) else getattr(result, "status_code", None)

@@ -7,32 +7,45 @@ import asyncio
 import atexit
 import contextvars
 import enum
-import json
+import inspect
 import logging
 import os
 import threading
 import time
 import weakref
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent import futures
+from contextlib import suppress
 from dataclasses import replace
 from datetime import timedelta
+from functools import partial
 from typing import Final, Self
 
 import httpx
 
-from ._batch import Arrivals, run_batch
-from ._bridge import loop_context
-from ._drivers import per_process, tls_context
+from ._batch import Arrivals, Batch, HandleRun, Workers, run_on_loop
+from ._bridge import loop_context, run_blocking
+from ._drivers import tls_context, transports
 from ._errors import DatabaseSetupError, JobCancelledError, SignatureError, XcronError
 from ._exchange import parse_endpoints
-from ._handlers import NO_TIMER, BusyError, ErrorResponse, KeyLockedError, Loop, Response, resolve, respond
+from ._handlers import (
+    NO_TIMER,
+    BusyError,
+    ErrorResponse,
+    KeyLockedError,
+    Loop,
+    Response,
+    resolve,
+    resolve_on_loop,
+    respond,
+)
 from ._job import Heartbeats, Job, clip, failure_report
 from ._process import PerProcess
 from ._reports import Origins, Reporter, report_path
 from ._run import TEST_ID_PREFIX, Run, read_runs
 from ._signature import TOLERANCE, check, parse_secrets
 from ._store import MemoryStore, Store
+from ._tasks import LoopSlots, start_task
 from .types import ReportRequest
 
 log = logging.getLogger("xcron")
@@ -47,6 +60,8 @@ STOP_SECS_MAX = 5.0
 # How long jobs may keep running at exit. With twice STOP_SECS_MAX added, shutdown fits into the 30 seconds that
 # gunicorn and Kubernetes allow.
 GRACE_SECS = 10.0
+# The threads of a process that help a threaded WSGI server with its batches. Each may hold a database connection.
+HELPER_THREADS_MAX = 16
 
 type Handler = Callable[[Run], object]
 type JobHandler = Callable[[Job], object]
@@ -60,6 +75,7 @@ UNSIGNED: Final = Unsigned.UNSIGNED
 """In place of a secret: accept callbacks from anyone who can reach the receiver."""
 
 
+_DONE = respond(200, "done")
 _ACCEPTED = respond(202, "accepted")
 # 409 makes xcron retry. So would 429 and 503, but they also make xcron slow down the callbacks of other tasks to this
 # receiver.
@@ -72,6 +88,10 @@ _KNOWN = {
 
 def _serves_timers(handler: Handler) -> bool:
     return getattr(handler, "xcron_deduplicates", None) is True
+
+
+def _is_single(runs: Sequence[Run]) -> bool:
+    return len(runs) == 1 and "xcron-batch" not in runs[0].headers
 
 
 def _failure(error: Exception, is_timer: bool = False) -> Response:
@@ -136,24 +156,28 @@ class Receiver:
           origins in a request are ignored, because they are not signed.
         - `store` remembers runs, by default 100,000 in memory. Across processes and restarts, use a `SqlStore`.
         - `tolerance` is how far a signature's time may be from now.
-        - `max_threads` limits the callbacks that `handle_async` handles at once.
-        - With `batch_concurrency`, a batch's runs are handled on this many worker threads, instead of on the request's
-          thread, where one hanging run blocks the response.
+        - `max_threads` limits the callbacks that `handle_async` handles at once. The runs of a batch are handled
+          concurrently, within the same limit.
+        - `batch_concurrency` gives each batch its own limit of concurrent runs instead, and makes `handle` use that
+          many worker threads. With 0, the runs are handled in order, and `handle` keeps them on the request's thread.
         - With `require_progress`, a job that has called `progress` must keep calling it, so that xcron notices a hang.
         """
-        if max_jobs < 1 or (batch_concurrency is not None and batch_concurrency < 1) or tolerance <= timedelta(0):
-            raise ValueError("max_jobs, batch_concurrency and tolerance must be positive")
+        if max_jobs < 1 or max_threads < 1 or (batch_concurrency or 0) < 0 or tolerance <= timedelta(0):
+            raise ValueError("max_jobs, max_threads and tolerance must be positive, and batch_concurrency at least 0")
         self._keys = None if isinstance(secret, Unsigned) else parse_secrets(secret)
         self._origins = None
         if origins is not None:
             urls = parse_endpoints(origins)
-            transports = per_process(transport, lambda: httpx.HTTPTransport(verify=tls_context(urls, ca_file)))
-            self._origins = Origins(urls, transports)
+            self._origins = Origins(urls, transports(transport, lambda: tls_context(urls, ca_file)))
         self._store = MemoryStore() if store is None else store
         self._tolerance, self._max_jobs, self._require_progress = tolerance, max_jobs, require_progress
         # Use a separate pool. In the event loop's default pool, threads that wait for handlers could take all the
         # threads that those handlers need.
         self._pool = PerProcess(lambda: futures.ThreadPoolExecutor(max_threads, "xcron-callback"))
+        self._helpers = PerProcess(
+            lambda: futures.ThreadPoolExecutor(min(max_threads, HELPER_THREADS_MAX), "xcron-helper")
+        )
+        self._slots = LoopSlots(max_threads)
         self._batch_concurrency, self._arrivals = batch_concurrency, Arrivals()
         self._changed = threading.Condition()
         # `_running` holds the jobs that are asking xcron for the right to run, or are running, by run id. `_unreported`
@@ -164,7 +188,13 @@ class Receiver:
         self._give_up = threading.Event()
 
     def handle(
-        self, handler: Handler, headers: Mapping[str, str], body: bytes, *, test_calls: bool = False
+        self,
+        handler: Handler,
+        headers: Mapping[str, str],
+        body: bytes,
+        *,
+        test_calls: bool = False,
+        any_thread: bool = False,
     ) -> Response:
         """Calls `handler` for the callback, or for each run of a batch.
 
@@ -172,15 +202,58 @@ class Receiver:
 
         Test calls (requests that a user sends through xcron to try out the receiver) reach the handler only with
         `test_calls`.
+
+        Pass `any_thread` if the handler is thread-safe, and needs nothing from the request's thread. Up to 16 threads
+        of the process then help this one with a batch. Otherwise a batch uses threads only with `batch_concurrency`.
         """
-        return self._handle(handler, headers, body, None, test_calls)
+        runs = self._read(headers, body)
+        if isinstance(runs, Response):
+            return runs
+        sent_at = self._arrivals.sent_at(runs[0].headers if runs else {})
+        handle = self._on_thread(handler, None, test_calls)
+        if _is_single(runs):
+            return run_blocking(self._handle_single(handler, handle, runs[0]))
+
+        batch = Batch(runs, sent_at)
+        if self._batch_concurrency:
+            return self._handle_in_own_pool(handler, handle, batch)
+
+        # Timers have a limit for the whole process, and those beyond it would fail.
+        has_helpers = any_thread and self._batch_concurrency is None and not _serves_timers(handler)
+        try:
+            Workers(batch, handle, self._helpers.get() if has_helpers else None).work_here()
+            futures.wait([batch.ended], batch.seconds_left())
+        finally:
+            response = batch.finish()
+        return response
 
     async def handle_async(
         self, handler: Handler, headers: Mapping[str, str], body: bytes, *, test_calls: bool = False
     ) -> Response:
         """Like `handle`. An `async` handler runs on this event loop, and any other in a thread."""
-        loop = asyncio.get_running_loop()
-        return await self._in_thread(lambda: self._handle(handler, headers, body, loop, test_calls))
+        runs = self._read(headers, body)
+        if isinstance(runs, Response):
+            return runs
+        sent_at = self._arrivals.sent_at(runs[0].headers if runs else {})
+
+        # A thread is needed unless nothing can block the event loop, and any store but the one in memory may.
+        is_async = inspect.iscoroutinefunction(handler) and not _serves_timers(handler)
+        is_on_loop = is_async and type(self._store) is MemoryStore
+        handle: HandleRun
+        if is_on_loop:
+            handle = partial(self._run, handler, resolve_on_loop, test_calls)
+        else:
+            handle = self._on_thread(handler, asyncio.get_running_loop(), test_calls)
+
+        if not _is_single(runs):
+            return await self._handle_batch_async(handler, handle, Batch(runs, sent_at), is_on_loop)
+
+        slots = self._slots.get()
+        if not is_on_loop:
+            async with slots:
+                return await self._in_thread(lambda: run_blocking(self._handle_single(handler, handle, runs[0])))
+        await slots.acquire()
+        return await asyncio.shield(start_task(handle(runs[0]), slots))
 
     def start_job(
         self, handler: JobHandler, headers: Mapping[str, str], body: bytes, *, test_calls: bool = False
@@ -259,47 +332,75 @@ class Receiver:
             return respond(409, "nothing was run: a test call must have a test id")
         return runs
 
-    def _handle(
-        self, handler: Handler, headers: Mapping[str, str], body: bytes, loop: Loop, test_calls: bool
+    def _on_thread(self, handler: Handler, loop: Loop, test_calls: bool) -> HandleRun:
+        """Returns a function that handles a run by blocking. An `async` handler runs on `loop`, if there is one."""
+
+        async def wait(result: object) -> object:
+            return resolve(result, loop)
+
+        return partial(self._run, handler, wait, test_calls)
+
+    async def _handle_single(self, handler: Handler, handle: HandleRun, run: Run) -> Response:
+        began = time.monotonic()
+        response = await handle(run)
+        if not _serves_timers(handler):
+            return response
+
+        spent_ms = int((time.monotonic() - began) * 1000)
+        return replace(response, headers={**response.headers, "xcron-handler-ms": str(spent_ms)})
+
+    def _handle_in_own_pool(self, handler: Handler, handle: HandleRun, batch: Batch) -> Response:
+        pool = futures.ThreadPoolExecutor(self._batch_concurrency or 1, "xcron-batch")
+        try:
+            Workers(batch, handle, pool).add()
+            # A platform that freezes the process after its response would keep a running timer's transaction open.
+            futures.wait([batch.ended], None if _serves_timers(handler) else batch.seconds_left())
+        finally:
+            response = batch.finish()
+            pool.shutdown(wait=False)
+        return response
+
+    async def _handle_batch_async(
+        self, handler: Handler, handle: HandleRun, batch: Batch, is_on_loop: bool
     ) -> Response:
-        runs = self._read(headers, body)
-        if isinstance(runs, Response):
-            return runs
-        sent_at = self._arrivals.sent_at(runs[0].headers if runs else {})
-        if len(runs) == 1 and "xcron-batch" not in runs[0].headers:
-            began = time.monotonic()
-            response = self._run(handler, runs[0], loop, test_calls)
-            if not _serves_timers(handler):
-                return response
+        slots = self._slots.get()
+        has_own_limit = self._batch_concurrency is not None or _serves_timers(handler)
+        if has_own_limit and not is_on_loop:
+            return await self._in_thread(lambda: self._handle_in_own_pool(handler, handle, batch))
 
-            spent_ms = int((time.monotonic() - began) * 1000)
-            return replace(response, headers={**response.headers, "xcron-handler-ms": str(spent_ms)})
+        try:
+            with suppress(TimeoutError):
+                async with asyncio.timeout(batch.seconds_left()):
+                    if has_own_limit:
+                        async with slots:
+                            await run_on_loop(batch, handle, asyncio.Semaphore(self._batch_concurrency or 1))
+                    elif is_on_loop:
+                        await run_on_loop(batch, handle, slots)
+                    else:
+                        loop_context().run(Workers, batch, handle, self._pool.get()).add()
+                        await asyncio.wrap_future(batch.ended)
+        finally:
+            response = batch.finish()
+        return response
 
-        # By default a WSGI handler stays on the request's thread, because it may use thread-locals such as a
-        # connection.
-        threads = self._batch_concurrency or (1 if loop else None)
-
-        def succeeds(run: Run) -> bool:
-            return self._run(handler, run, loop, test_calls).status == 200
-
-        failed = run_batch(runs, succeeds, sent_at, threads, are_timers=_serves_timers(handler))
-        return Response(200, json.dumps({"failed": failed}).encode())
-
-    def _run(self, handler: Handler, run: Run, loop: Loop, test_calls: bool) -> Response:
+    async def _run(
+        self, handler: Handler, wait: Callable[[object], Awaitable[object]], test_calls: bool, run: Run
+    ) -> Response:
+        """Handles one run. `wait` resolves what the handler returns, either by blocking or by suspending."""
         try:
             if run.is_test:
                 if not test_calls:
                     return respond(200, "test call: the handler was skipped")
-                resolve(handler(run), loop)
+                await wait(handler(run))
                 return respond(200, "test call: done")
             if _serves_timers(handler):
-                result = resolve(handler(run), loop)
-                return NO_TIMER if result is NO_TIMER else respond(200, "done")
+                result = await wait(handler(run))
+                return NO_TIMER if result is NO_TIMER else _DONE
             if (claim := self._store.claim(run)) != "new":
                 return _KNOWN[claim]
             succeeded = False
             try:
-                resolve(handler(run), loop)
+                await wait(handler(run))
                 succeeded = True
             finally:
                 self._finish(run, succeeded)
@@ -310,7 +411,7 @@ class Receiver:
         except Exception as error:
             log.exception("run %s of task %s failed", run.id, run.task)
             return _failure(error, _serves_timers(handler))
-        return respond(200, "done")
+        return _DONE
 
     def _finish(self, run: Run, succeeded: bool) -> None:
         try:
@@ -326,7 +427,7 @@ class Receiver:
         runs = self._read(headers, body)
         if isinstance(runs, Response):
             return runs
-        if len(runs) != 1 or "xcron-batch" in runs[0].headers:
+        if not _is_single(runs):
             return respond(400, "this route runs long jobs, which cannot be batched")
         run = runs[0]
         try:
@@ -334,7 +435,7 @@ class Receiver:
         except ValueError as error:
             return respond(400, str(error))
         if run.is_test:
-            return self._run(lambda run: handler(Job(**vars(run))), run, loop, test_calls)
+            return run_blocking(self._on_thread(lambda run: handler(Job(**vars(run))), loop, test_calls)(run))
         limit = run.headers.get("xcron-job-heartbeat", "")
         heartbeats = Heartbeats(Reporter(origins, run.id, path), limit, self._require_progress)
         job = Job(**vars(run), _heartbeats=heartbeats)

@@ -7,11 +7,10 @@ import time
 import uuid
 from collections.abc import Sequence
 
-import httpx
-
 from ._drivers import send
 from ._errors import NotSentError, RejectedError, UnexpectedResponseError, XcronError
 from ._exchange import Call, Effect, Settings, backoff
+from ._http import Transport
 from ._process import PerProcess
 from ._run import Run
 from .types import OutputUpdate, ReportRequest, ReportResponse
@@ -27,7 +26,7 @@ TIMEOUT = 4.0
 DECLARED_HEARTBEAT = {"xcron-job-heartbeat": "60"}
 PATHS_MAX = 4
 OUTPUT_TIMEOUT = 3.0
-# The most updates of live output in flight. They share httpx's 100 connections with heartbeats, which must not wait.
+# The most updates of live output in flight. They share the pool's 100 connections with heartbeats, which must not wait.
 OUTPUT_REQUESTS_MAX = 16
 # How long a report is retried. A report URL expires a week after the job's timeout, which is at most a week.
 RETRY_SECS_MAX = 14 * 24 * 3600
@@ -54,7 +53,7 @@ def _is_permanent(error: XcronError) -> bool:
 class Origins:
     """The nodes that take reports. All jobs of a receiver share them."""
 
-    def __init__(self, urls: Sequence[str], transport: PerProcess[httpx.BaseTransport]) -> None:
+    def __init__(self, urls: Sequence[str], transport: PerProcess[Transport]) -> None:
         self._urls = urls
         self._transport = transport
         self._current = 0

@@ -10,9 +10,8 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
 
-from .types import BatchedRun
-
 TEST_ID_PREFIX = "7e577e577e577e57"
+_NAME = re.compile(r"[!-~]{1,128}")
 
 _logger = logging.getLogger("xcron.run")
 
@@ -86,20 +85,24 @@ class Run:
         """Does nothing, because only a long job has output."""
 
 
+def is_number(text: str, digits_max: int) -> bool:
+    return len(text) <= digits_max and text.isascii() and text.isdigit()
+
+
 def _number(value: object) -> int:
-    if not re.fullmatch(r"[0-9]{1,20}", text := str(value)):
+    if not is_number(text := str(value), 20):
         raise ValueError("not a number")
     return int(text)
 
 
 def _name(value: str) -> str:
     # Limit the length, because the receiver's deduplication store keeps these values.
-    if not re.fullmatch(r"[!-~]{1,128}", value):
+    if not _NAME.fullmatch(value):
         raise ValueError("not a name")
     return value
 
 
-def _read(item: BatchedRun, headers: Mapping[str, str], body: bytes) -> Run:
+def _read(item: Mapping[str, Any], headers: Mapping[str, str], body: bytes) -> Run:
     return Run(
         id=_name(item["id"]),
         namespace=_name(headers["xcron-namespace"]),
@@ -120,13 +123,12 @@ def read_runs(headers: Mapping[str, str], body: bytes) -> list[Run]:
             if not isinstance(items, list):
                 raise ValueError("not an array")
             return [_read(item, headers, json.dumps(item["body"]).encode()) for item in items]
-        item: BatchedRun = {
+        item = {
             "id": headers["webhook-id"],
             "task": headers["xcron-task-id"],
             "due": headers["xcron-due"],
-            "attempt": _number(headers["xcron-attempt"]),
-            "generation": _number(headers["xcron-generation"]),
-            "body": None,
+            "attempt": headers["xcron-attempt"],
+            "generation": headers["xcron-generation"],
         }
         return [_read(item, headers, body)]
     except KeyError as error:

@@ -2,12 +2,12 @@
 
 import base64
 import hmac
-import re
 import time
 from collections.abc import Mapping, Sequence
 from datetime import timedelta
 
 from ._errors import SignatureError
+from ._run import is_number
 
 TOLERANCE = timedelta(minutes=5)
 
@@ -33,7 +33,7 @@ def check(keys: Sequence[bytes], headers: Mapping[str, str], body: bytes, tolera
     signatures = headers.get("webhook-signature", "")
     # Reject dots in the id: the signed text could otherwise be split into another id, timestamp and body.
     is_id = message_id and message_id.isascii() and "." not in message_id
-    if not (is_id and signatures and signatures.isascii() and re.fullmatch(r"[0-9]{1,15}", timestamp)):
+    if not (is_id and signatures and signatures.isascii() and is_number(timestamp, 15)):
         raise SignatureError("webhook-id, webhook-timestamp or webhook-signature is missing or invalid")
     signed = f"{message_id}.{timestamp}.".encode() + body
     expected = ["v1," + base64.b64encode(hmac.digest(key, signed, "sha256")).decode() for key in keys]

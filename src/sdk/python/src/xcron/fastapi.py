@@ -58,7 +58,7 @@ def _endpoint[H: Callable[..., object]](
             if len(body) > BODY_BYTES_MAX:
                 break
         response = await handle(handler, request.headers, bytes(body))
-        return Response(response.body, response.status, response.headers, media_type="application/json")
+        return Response(response.body, response.status, response.headers or None, media_type="application/json")
 
     # Not `functools.wraps`, with which FastAPI would take the handler's parameter for a request body.
     endpoint.__name__ = getattr(handler, "__name__", endpoint.__name__)

@@ -108,7 +108,7 @@ class DevNode:
         except httpx.RequestError as error:
             raise NoResponseError(f"the clock did not finish advancing: {error!r}") from error
         if not response.is_success:
-            raise rejection(response, body)
+            raise rejection(response.status_code, body, response.headers.get("retry-after", ""))
         events = [json.loads(line) for line in body.splitlines() if line]
         if not events or events[-1].get("event") != "done":
             raise NoResponseError(f"the clock did not finish advancing: {events[-1:]}")

@@ -1,0 +1,49 @@
+"""Batches in a Django server with threads. test_batches.py runs these cases."""
+
+import json
+import os
+import threading
+import unittest
+from collections.abc import Callable
+
+import django
+from django.conf import settings
+from django.db import connection, transaction
+from django.test import RequestFactory
+from support import PATIENCE, SECRET, batch_of
+
+import xcron
+import xcron.django
+
+DATABASE = {"ENGINE": "django.db.backends.sqlite3", "NAME": os.environ["DATABASE"], "ATOMIC_REQUESTS": True}
+settings.configure(DATABASES={"default": DATABASE})
+django.setup()
+
+
+def post(handler: Callable[[xcron.Run], object]) -> list[str]:
+    headers, body = batch_of("abc")
+    request = RequestFactory().post("/", body, "application/json", headers=headers, **{"wsgi.multithread": True})
+    return json.loads(xcron.django.callback(xcron.Receiver(SECRET))(handler)(request).content)["failed"]
+
+
+class Batches(unittest.TestCase):
+    def test_concurrent_runs_have_their_own_transactions(self) -> None:
+        barrier, connections = threading.Barrier(3, timeout=PATIENCE), set()
+
+        def handler(_: xcron.Run) -> None:
+            assert connection.in_atomic_block
+            connections.add(connection.connection)
+            barrier.wait()
+
+        assert (post(handler), len(connections)) == ([], 3)
+
+    def test_the_runs_stay_in_the_transaction_of_a_middleware(self) -> None:
+        before, threads = set(threading.enumerate()), set()
+
+        with transaction.atomic():
+            assert post(lambda _: threads.update(threading.enumerate())) == []
+
+        assert threads <= before
+
+
+unittest.main()
