@@ -19,7 +19,8 @@ const [count, callers] = process.argv.slice(4).map(Number);
 const { XCRON_API, SHOP_PORT, WEBHOOK_SECRET = "", LEAD_S, HANDLER_MS, REDIS_PORT } = process.env;
 
 const HOUR_MS = 3_600_000;
-const BULLMQ_CONCURRENCY = 256;
+/** From 64 to 256, BullMQ is about equally fast. Beyond that, each job costs its worker more CPU time. */
+const BULLMQ_CONCURRENCY = 128;
 
 function task(id: string, dueMs: number): NewTask {
   const callback = { url: `http://127.0.0.1:${SHOP_PORT}/price`, body: { sku: id, cents: 999 } };
