@@ -6,6 +6,7 @@ import json
 from collections.abc import Awaitable, Callable, Mapping
 from concurrent import futures
 from dataclasses import dataclass, field
+from typing import cast
 
 from ._errors import XcronError
 
@@ -38,6 +39,7 @@ def respond(status: int, detail: str, headers: Mapping[str, str] | None = None) 
     return Response(status, json.dumps({"detail": detail}).encode(), headers or {})
 
 
+DONE = respond(200, "done")
 # The result of `Timers.receive` if no row has the callback's token. The header makes xcron keep this text with the run.
 NO_TIMER = respond(
     200,
@@ -57,9 +59,9 @@ def resolve(result: object, loop: Loop = None, is_cancelled: Callable[[], bool] 
 
 
 async def resolve_on_loop(result: object) -> object:
-    """Like `resolve`, in the running task."""
+    """Like `resolve`, for the coroutine of an `async` handler, in the running task."""
     try:
-        return _checked(await result if inspect.isawaitable(result) else result)
+        return _checked(await cast("Awaitable[object]", result))
     except asyncio.CancelledError as error:
         task = asyncio.current_task()
         if task and task.cancelling():

@@ -29,6 +29,7 @@ from ._drivers import tls_context, transports
 from ._errors import DatabaseSetupError, JobCancelledError, SignatureError, XcronError
 from ._exchange import parse_endpoints
 from ._handlers import (
+    DONE,
     NO_TIMER,
     BusyError,
     ErrorResponse,
@@ -75,7 +76,6 @@ UNSIGNED: Final = Unsigned.UNSIGNED
 """In place of a secret: accept callbacks from anyone who can reach the receiver."""
 
 
-_DONE = respond(200, "done")
 _ACCEPTED = respond(202, "accepted")
 # 409 makes xcron retry. So would 429 and 503, but they also make xcron slow down the callbacks of other tasks to this
 # receiver.
@@ -252,8 +252,10 @@ class Receiver:
         if not is_on_loop:
             async with slots:
                 return await self._in_thread(lambda: run_blocking(self._handle_single(handler, handle, runs[0])))
+
         await slots.acquire()
-        return await asyncio.shield(start_task(handle(runs[0]), slots))
+        task = start_task(handle(runs[0]), slots)
+        return task.result() if task.done() else await asyncio.shield(task)
 
     def start_job(
         self, handler: JobHandler, headers: Mapping[str, str], body: bytes, *, test_calls: bool = False
@@ -395,7 +397,7 @@ class Receiver:
                 return respond(200, "test call: done")
             if _serves_timers(handler):
                 result = await wait(handler(run))
-                return NO_TIMER if result is NO_TIMER else _DONE
+                return NO_TIMER if result is NO_TIMER else DONE
             if (claim := self._store.claim(run)) != "new":
                 return _KNOWN[claim]
             succeeded = False
@@ -411,7 +413,7 @@ class Receiver:
         except Exception as error:
             log.exception("run %s of task %s failed", run.id, run.task)
             return _failure(error, _serves_timers(handler))
-        return _DONE
+        return DONE
 
     def _finish(self, run: Run, succeeded: bool) -> None:
         try:

@@ -32,8 +32,9 @@ from ._http import AsyncTransport, Transport
 # Automatic batching starts above this many concurrent creates. Up to then, a batch would hold only one of them.
 ALONE_MAX = 2
 # Once this many batches are in flight, further calls are queued until their batch is full or GATHER_SECONDS have
-# passed.
-IN_FLIGHT = 2
+# passed. In asyncio, the callers of one batch can all join the next. Threads wake too late for that, so with one batch
+# in flight, half of them would always be waiting.
+IN_FLIGHT, THREADS_IN_FLIGHT = 1, 2
 GATHER_SECONDS = 0.01
 ITEMS_MAX = 100
 # The largest item to batch. A larger one gets its own request, so that a batch stays below a node's request size limit
@@ -254,8 +255,10 @@ class ThreadSharing(Sharing):
             with self._lock:
                 batch = self._waiting
                 batch.append(caller)
-                if len(batch) == ITEMS_MAX or len(self._in_flight) < IN_FLIGHT:
-                    self._flush()
+                if len(batch) == ITEMS_MAX:
+                    self._waiting = []
+                if len(batch) == ITEMS_MAX or len(self._in_flight) < THREADS_IN_FLIGHT:
+                    self._wake_sender(batch)
 
             if caller is batch[0]:
                 await self._send_all(batch)
@@ -266,18 +269,18 @@ class ThreadSharing(Sharing):
             # This also runs after an exception from a signal handler, which must not leave the other threads waiting.
             self._leave(batch, caller)
 
-    def _flush(self) -> None:
-        """Closes the next batch, and wakes the thread that sends it. Requires the lock."""
-        sender = self._waiting[0]
-        self._waiting = []
-        self._in_flight.add(sender)
-        sender.wake.release()
+    def _wake_sender(self, batch: list[_Caller]) -> None:
+        """Wakes the thread that sends the batch. Until it runs, further callers can join. Requires the lock."""
+        if batch[0] not in self._in_flight:
+            self._in_flight.add(batch[0])
+            batch[0].wake.release()
 
     async def _send_all(self, batch: list[_Caller]) -> None:
-        if not batch[0].wake.acquire(timeout=GATHER_SECONDS):
-            with self._lock:
-                if batch is self._waiting:
-                    self._flush()
+        batch[0].wake.acquire(timeout=GATHER_SECONDS)
+        with self._lock:
+            self._in_flight.add(batch[0])
+            if batch is self._waiting:
+                self._waiting = []
 
         # If this thread is interrupted from here on, the others must know that their items may have been applied.
         for caller in batch:
@@ -299,8 +302,8 @@ class ThreadSharing(Sharing):
             self._in_flight.discard(batch[0])
             if batch is self._waiting:
                 self._waiting = []
-            elif self._waiting and len(self._in_flight) < IN_FLIGHT:
-                self._flush()
+            elif self._waiting and len(self._in_flight) < THREADS_IN_FLIGHT:
+                self._wake_sender(self._waiting)
 
         for caller in batch[1:]:
             caller.wake.release()

@@ -12,7 +12,7 @@ from ._run import is_number
 TOLERANCE = timedelta(minutes=5)
 
 
-def parse_secrets(secret: str | Sequence[str] | None) -> list[bytes]:
+def parse_secrets(secret: str | Sequence[str] | None) -> list[hmac.HMAC]:
     """Accepts a list, or one string with white space between the secrets, as `xcron secret` prints them."""
     texts = secret.split() if isinstance(secret, str) else [text.strip() for text in secret or []]
     if not texts:
@@ -24,10 +24,22 @@ def parse_secrets(secret: str | Sequence[str] | None) -> list[bytes]:
     # Require the prefix, to catch users who pass the URL or the secret's name instead of its value.
     if not all(keys) or not all(text.startswith("whsec_") for text in texts):
         raise ValueError("a secret must be 'whsec_' and base64, as `xcron secret URL` prints it")
-    return keys
+    # Copying a keyed HMAC for each request is cheaper than setting one up.
+    return [hmac.new(key, digestmod="sha256") for key in keys]
 
 
-def check(keys: Sequence[bytes], headers: Mapping[str, str], body: bytes, tolerance: timedelta, now: float) -> None:
+def _is_signed(keys: Sequence[hmac.HMAC], signed: bytes, signatures: str) -> bool:
+    for key in keys:
+        mac = key.copy()
+        mac.update(signed)
+        expected = "v1," + base64.b64encode(mac.digest()).decode()
+        for given in signatures.split():
+            if hmac.compare_digest(given, expected):
+                return True
+    return False
+
+
+def check(keys: Sequence[hmac.HMAC], headers: Mapping[str, str], body: bytes, tolerance: timedelta, now: float) -> None:
     """Raises `SignatureError` unless the request is recent and signed with a key. Header names must be lower-case."""
     message_id, timestamp = headers.get("webhook-id", ""), headers.get("webhook-timestamp", "")
     signatures = headers.get("webhook-signature", "")
@@ -35,9 +47,7 @@ def check(keys: Sequence[bytes], headers: Mapping[str, str], body: bytes, tolera
     is_id = message_id and message_id.isascii() and "." not in message_id
     if not (is_id and signatures and signatures.isascii() and is_number(timestamp, 15)):
         raise SignatureError("webhook-id, webhook-timestamp or webhook-signature is missing or invalid")
-    signed = f"{message_id}.{timestamp}.".encode() + body
-    expected = ["v1," + base64.b64encode(hmac.digest(key, signed, "sha256")).decode() for key in keys]
-    if not any(hmac.compare_digest(given, right) for given in signatures.split() for right in expected):
+    if not _is_signed(keys, f"{message_id}.{timestamp}.".encode() + body, signatures):
         raise SignatureError("no signature matches a secret")
     if abs(now - int(timestamp)) > tolerance.total_seconds():
         raise SignatureError("webhook-timestamp is too far from the receiver's clock")

@@ -58,6 +58,9 @@ def _endpoint[H: Callable[..., object]](
             if len(body) > BODY_BYTES_MAX:
                 break
         response = await handle(handler, request.headers, bytes(body))
+        if response is _handlers.DONE:
+            # An ASGI server sends a body in a second write, which costs about as much as verifying the request.
+            return Response()
         return Response(response.body, response.status, response.headers or None, media_type="application/json")
 
     # Not `functools.wraps`, with which FastAPI would take the handler's parameter for a request body.
