@@ -124,5 +124,5 @@ func batchReply(runs []*Run, isDone []bool) reply {
 			failed = append(failed, run.ID)
 		}
 	}
-	return reply{status: http.StatusOK, body: Object{"failed": failed}}
+	return replyJSON(http.StatusOK, Object{"failed": failed})
 }

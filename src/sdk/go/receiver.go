@@ -29,13 +29,20 @@ var shellWord = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._:/-]*$`)
 // reply is the response to a callback.
 type reply struct {
 	status int
-	body   Object
+	// body is JSON, so that the replies that never change are encoded once.
+	body []byte
 	// flag is a header that is sent with the value "true".
 	flag string
 }
 
 func replyWith(status int, detail string) reply {
-	return reply{status: status, body: Object{"detail": detail}}
+	return replyJSON(status, Object{"detail": detail})
+}
+
+// replyJSON takes a body of strings, whose encoding cannot fail.
+func replyJSON(status int, body Object) reply {
+	encoded, _ := json.Marshal(body)
+	return reply{status: status, body: append(encoded, '\n')}
 }
 
 func (r reply) withFlag(header string) reply {
@@ -157,20 +164,24 @@ func (r *Receiver) ServeHTTP(w http.ResponseWriter, request *http.Request) {
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(response.status)
 	// xcron retries a callback whose response is lost.
-	_ = json.NewEncoder(w).Encode(response.body)
+	_, _ = w.Write(response.body)
 }
 
 func (r *Receiver) serve(name string, request *http.Request) reply {
 	body, err := io.ReadAll(request.Body)
-	if errors.As(err, new(*http.MaxBytesError)) {
+	if _, isTooLarge := errors.AsType[*http.MaxBytesError](err); isTooLarge {
 		return replyWith(http.StatusRequestEntityTooLarge, "the body is too large")
 	}
 	if err != nil {
 		return replyWith(http.StatusBadRequest, "the body is incomplete")
 	}
 
-	// Handlers can outlive the request, whose headers the server may then reuse.
-	header := request.Header.Clone()
+	header := request.Header
+	if isBatch(header) || header.Get("Xcron-Report-Url") != "" {
+		// These handlers can outlive the request, whose headers the server may then reuse.
+		header = header.Clone()
+	}
+
 	sentAt, err := r.keys.verify(header, body)
 	if err != nil {
 		return replyWith(http.StatusUnauthorized, err.Error())
@@ -220,7 +231,7 @@ func (r *Receiver) replyNoHandler(name string, runs []*Run) reply {
 	}
 
 	detail := fmt.Sprintf("this application has no handler %.128q. Deploy it again, or run: xcron task delete %s%s", name, task, option)
-	return reply{status: http.StatusNotFound, body: Object{"detail": detail, "handlers": r.handlers.names()}}
+	return replyJSON(http.StatusNotFound, Object{"detail": detail, "handlers": r.handlers.names()})
 }
 
 // route returns the function that serves the request's runs.

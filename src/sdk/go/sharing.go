@@ -2,9 +2,9 @@ package xcron
 
 // Concurrent creates share batch requests, because a separate request costs far more CPU than an item of a batch.
 //
-// A create sends its own request while fewer than requestsInFlight are under way. Otherwise it queues, and the queue
-// leaves as one batch when a request ends, when it is full, or after gatherMax. For example, of ten creates that start
-// together, two go alone, and eight follow in a batch once the first has ended.
+// A create sends its own request while fewer than aloneMax creates are in flight. Otherwise it queues, and the queue
+// leaves as one batch when that number falls below aloneMax, when it is full, or after gatherMax. For example, of ten
+// creates that start together, two go alone, and eight follow in a batch once the first has ended.
 //
 // Only the first attempt is shared. If that fails, each create continues alone, with its own retries and errors.
 
@@ -19,12 +19,13 @@ import (
 )
 
 const (
-	// With two requests in flight, the node works on one while this process prepares the next.
-	requestsInFlight = 2
+	// aloneMax is how many concurrent callers never wait for each other. For more, one batch at a time is faster.
+	aloneMax = 2
 	// gatherMax limits how long a slow request holds back the queue.
 	gatherMax = 10 * time.Millisecond
 
-	sharedItemsMax = 500
+	// A full queue leaves at once, so that the node works on one batch while many callers prepare the next.
+	sharedItemsMax = 128
 	// A queue of sharedBytesMax is full, so that its request stays below the 1 MiB that nginx accepts by default.
 	sharedBytesMax = 512 << 10
 	// A create that is longer than itemBytesMax gets its own request.
@@ -71,7 +72,8 @@ type sharedCreate struct {
 type createQueue struct {
 	client *Client
 
-	mu           sync.Mutex
+	mu sync.Mutex
+	// inFlight counts the creates that have left, alone or in batches.
 	inFlight     int
 	waiting      []*sharedCreate
 	waitingBytes int
@@ -88,7 +90,7 @@ func (q *createQueue) create(ctx context.Context, call *call) (*WriteResult, err
 
 	shared := q.enqueue(call.content)
 	if shared == nil {
-		defer q.endRequest()
+		defer q.endRequest(1)
 		return fetch[WriteResult](ctx, q.client, call, nil)
 	}
 
@@ -112,7 +114,7 @@ func (q *createQueue) enqueue(content []byte) *sharedCreate {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	if q.inFlight < requestsInFlight && len(q.waiting) == 0 || time.Now().Before(q.blockedUntil) {
+	if q.inFlight < aloneMax || time.Now().Before(q.blockedUntil) {
 		q.inFlight++
 		return nil
 	}
@@ -143,12 +145,12 @@ func (q *createQueue) withdraw(shared *sharedCreate) bool {
 	return true
 }
 
-func (q *createQueue) endRequest() {
+func (q *createQueue) endRequest(creates int) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 
-	q.inFlight--
-	if q.inFlight < requestsInFlight {
+	q.inFlight -= creates
+	if q.inFlight < aloneMax {
 		q.flush()
 	}
 }
@@ -173,7 +175,7 @@ func (q *createQueue) flush() {
 	size := q.waitingBytes
 	q.waiting = nil
 	q.waitingBytes = 0
-	q.inFlight++
+	q.inFlight += len(creates)
 
 	go func() {
 		q.send(creates, size)
@@ -183,7 +185,7 @@ func (q *createQueue) flush() {
 
 		// The batch's callers resume first, so that their next creates can join those that are queued.
 		runtime.Gosched()
-		q.endRequest()
+		q.endRequest(len(creates))
 	}()
 }
 

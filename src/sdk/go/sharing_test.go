@@ -138,9 +138,13 @@ func TestSharedRequestsFitThroughADefaultNginx(t *testing.T) {
 			return createEach(request)
 		}, nil)
 
+		// The task is as long as a shared one can be.
+		task := xcron.TaskSpec{ID: "a", Name: "n"}
+		task.Name += strings.Repeat("n", 8<<10-len(must(json.Marshal(task))))
+
 		var calls sync.WaitGroup
 		for range 150 {
-			calls.Go(func() { must(client.CreateTask(t.Context(), xcron.TaskSpec{ID: "a", Name: strings.Repeat("n", 8000)})) })
+			calls.Go(func() { must(client.CreateTask(t.Context(), task)) })
 		}
 		calls.Wait()
 	})

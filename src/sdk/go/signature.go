@@ -5,16 +5,19 @@ import (
 	"crypto/sha256"
 	"encoding/base64"
 	"errors"
+	"hash"
 	"net/http"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 )
 
 const signatureTolerance = 5 * time.Minute
 
 // signingKeys verify Standard Webhooks signatures.
-type signingKeys [][]byte
+// Each key is a pool of its HMACs, because a new one costs more than signing a small body.
+type signingKeys []*sync.Pool
 
 func parseSecrets(secrets string) (signingKeys, error) {
 	invalid := errors.New("xcron: Config.Secret must be whsec_ and base64, as `xcron secret URL` prints it")
@@ -26,7 +29,7 @@ func parseSecrets(secrets string) (signingKeys, error) {
 		if !hasPrefix || err != nil || len(key) == 0 {
 			return nil, invalid
 		}
-		keys = append(keys, key)
+		keys = append(keys, &sync.Pool{New: func() any { return hmac.New(sha256.New, key) }})
 	}
 
 	if len(keys) == 0 {
@@ -62,10 +65,12 @@ func (keys signingKeys) verify(header http.Header, body []byte) (time.Time, erro
 
 func (keys signingKeys) haveSigned(prefix string, body []byte, signatures []string) bool {
 	for _, key := range keys {
-		mac := hmac.New(sha256.New, key)
+		mac := key.Get().(hash.Hash)
+		mac.Reset()
 		mac.Write([]byte(prefix))
 		mac.Write(body)
 		expected := base64.StdEncoding.AppendEncode([]byte("v1,"), mac.Sum(nil))
+		key.Put(mac)
 
 		for _, signature := range signatures {
 			if hmac.Equal([]byte(signature), expected) {

@@ -22,12 +22,13 @@ import java.util.stream.Collectors;
  */
 final class Sharing {
     /**
-     * Once this many requests are in flight, further calls are queued until one ends, their batch is full, or {@code
-     * GATHER} has passed. Up to then, the automatic mode gives each create its own request.
+     * While this many calls are in flight, alone or in batches, further ones are queued until their batch is full or
+     * {@code GATHER} has passed. Below it, the automatic mode gives each create its own request.
      */
     private static final int IN_FLIGHT = 2;
     private static final Duration GATHER = Duration.ofMillis(10);
-    private static final int ITEMS_MAX = 500;
+    /** A full batch leaves at once, so that the node works on one batch while many callers prepare the next. */
+    private static final int ITEMS_MAX = 128;
     /** A batch with this many characters is full, so that it stays below the 1 MiB that nginx accepts by default. */
     private static final int BATCH_LENGTH_MAX = 256 << 10;
     /** The longest item to batch. A longer one gets its own request. */
@@ -49,7 +50,9 @@ final class Sharing {
      */
     private record Outcome(JsonNode result, Sender.Attempt failed) { }
 
-    private record Call(String json, boolean isDelete, CompletableFuture<Outcome> outcome) {
+    /** A queued or batched call. {@code resumed} completes when its caller has stopped waiting for the outcome. */
+    private record Call(
+            String json, boolean isDelete, CompletableFuture<Outcome> outcome, CompletableFuture<Void> resumed) {
         void continueAlone(Sender.Attempt failed) {
             outcome.complete(new Outcome(null, failed));
         }
@@ -86,7 +89,7 @@ final class Sharing {
             try {
                 return alone.apply(null);
             } finally {
-                onRequestEnd();
+                onRequestEnd(1);
             }
         }
 
@@ -94,7 +97,7 @@ final class Sharing {
         if (json.length() > ITEM_LENGTH_MAX) {
             return alone.apply(null);
         }
-        Outcome outcome = share(new Call(json, isDelete, new CompletableFuture<>()));
+        Outcome outcome = share(new Call(json, isDelete, new CompletableFuture<>(), new CompletableFuture<>()));
         return outcome.result == null ? alone.apply(outcome.failed) : outcome.result;
     }
 
@@ -125,6 +128,8 @@ final class Sharing {
             throw new XcronException.UnknownOutcome(new XcronException("the thread was interrupted", null));
         } catch (ExecutionException e) {
             throw (XcronException) e.getCause();
+        } finally {
+            call.resumed.complete(null);
         }
     }
 
@@ -144,8 +149,9 @@ final class Sharing {
         }
     }
 
-    private synchronized void onRequestEnd() {
-        if (--inFlight < IN_FLIGHT && !waiting.isEmpty()) {
+    private synchronized void onRequestEnd(int calls) {
+        inFlight -= calls;
+        if (inFlight < IN_FLIGHT && !waiting.isEmpty()) {
             flush();
         }
     }
@@ -155,7 +161,11 @@ final class Sharing {
         SENDERS.execute(() -> sendAll(calls));
         waiting.clear();
         waitingLength = 0;
-        inFlight++;
+        inFlight += calls.size();
+
+        // The batch ends only when its callers have resumed, so that their next calls can join those that are queued.
+        CompletableFuture.allOf(calls.stream().map(Call::resumed).toArray(CompletableFuture<?>[]::new))
+                .thenRun(() -> onRequestEnd(calls.size()));
     }
 
     private void sendAll(List<Call> calls) {
@@ -170,7 +180,6 @@ final class Sharing {
             calls.stream().filter(call -> !call.outcome.isDone())
                     .forEach(call -> handleUnknownOutcome(call,
                             new XcronException("the batch has no result for this call", null)));
-            onRequestEnd();
         }
     }
 

@@ -23,7 +23,8 @@ public final class Xcron {
 
     /** Creates a client. {@code api} is the URL of one node, or several URLs separated by commas. */
     public Xcron(String api) {
-        this(api, HttpClient.newBuilder().connectTimeout(Duration.ofSeconds(3)).build());
+        // Reading a response never blocks, so it can stay on the selector's thread, which saves a switch of threads.
+        this(api, HttpClient.newBuilder().connectTimeout(Duration.ofSeconds(3)).executor(Runnable::run).build());
     }
 
     /** Creates a client that uses your HttpClient, for example for custom TLS or proxy settings. */
@@ -73,7 +74,7 @@ public final class Xcron {
 
     /**
      * Returns a client that combines concurrent deletes, and creates that have an id, into batch requests. By default,
-     * only such creates are batched, and only while two requests for others are in flight.
+     * only such creates are batched, and only while two others are in flight.
      */
     public Xcron withSharedRequests() {
         return new Xcron(sender, namespace, Sharing.Mode.EXPLICIT);

@@ -63,7 +63,7 @@ public class XcronAutoConfiguration {
             for (X509Certificate authority : jvm.getAcceptedIssuers()) {
                 trusted.setCertificateEntry("jvm-" + trusted.size(), authority);
             }
-            return HttpClient.newBuilder().connectTimeout(Duration.ofSeconds(3))
+            return HttpClient.newBuilder().connectTimeout(Duration.ofSeconds(3)).executor(Runnable::run)
                     .sslContext(SslBundle.of(SslStoreBundle.of(null, null, trusted)).createSslContext()).build();
         } catch (KeyStoreException | RuntimeException e) {
             throw new IllegalStateException("set xcron.ca-file to a readable file of PEM certificates: " + caFile, e);
