@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Builds WORK/shop with the SDK of this checkout, and the peers that pom.xml names.
+# Builds WORK/shop with the SDK of this checkout, and the libraries that pom.xml names.
 # Usage: install.sh WORK
 set -euo pipefail
 work=$(realpath -m "${1:?usage: install.sh WORK}")
@@ -20,7 +20,7 @@ MAVEN_OPTS='-XX:TieredStopAtLevel=1 -XX:+UseSerialGC' mvn -B -ntp -q -Dmaven.rep
     package dependency:copy-dependencies -DincludeScope=runtime -DoutputDirectory="$work/jars"
 cp shop/target/shop-*.jar "$work/jars"
 
-# A trial lasts seconds, in which the optimising compiler would use more CPU time than it saves, for every peer.
+# Every peer runs without the optimising compiler, which would compete with it for the CPU throughout a short trial.
 cat >"$work/shop" <<'SCRIPT'
 #!/bin/sh
 exec java -XX:TieredStopAtLevel=1 -XX:+UseParallelGC -Xms512m -Dorg.slf4j.simpleLogger.defaultLogLevel=warn \

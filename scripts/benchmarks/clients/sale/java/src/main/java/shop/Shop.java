@@ -16,7 +16,7 @@ import org.slf4j.LoggerFactory;
 /**
  * A shop that changes prices through xcron's SDK, through its HTTP libraries alone, or through a job queue.
  *
- * <p>Usage: {@code shop PEER JOB COUNT CALLERS}, where PEER is xcron, xcron-batch, bare, db-scheduler or redisson.
+ * <p>Usage: {@code shop PEER JOB COUNT CALLERS}, where PEER is xcron, xcron-batch, bare or db-scheduler.
  * <ul>
  * <li>The JOB {@code creates} prints how many prices CALLERS threads schedule per second.
  * <li>{@code sale} makes COUNT prices due in LEAD_S seconds, and prints the handler calls per second from that instant.
@@ -58,7 +58,6 @@ public final class Shop {
             case "xcron-batch" -> new SdkQueue(true);
             case "bare" -> new BareQueue();
             case "db-scheduler" -> new DbSchedulerQueue();
-            case "redisson" -> new RedissonQueue();
             default -> throw new IllegalArgumentException("there is no peer " + peer);
         };
     }
