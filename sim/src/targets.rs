@@ -275,7 +275,7 @@ impl Deliver for Way {
                 .ok()
                 .filter(|_| !attempt.url.ends_with("/full"));
             if slot.is_none() {
-                return Box::pin(decline(may_send, pacing.busy));
+                return Box::pin(decline(extras, may_send, pacing.busy));
             }
         }
 
@@ -310,7 +310,7 @@ impl Deliver for Way {
                 let (answer, is_sent) = (plan.answer, false);
                 return (Delivered::Ended { answer, is_sent }, plan.read(&extras.reading));
             }
-            if !may_send() {
+            if !extras.make_claim().await || !may_send() {
                 let withdrawn = runs.iter().map(|run| (run.task_id.to_string(), way.clock.true_us()));
                 way.targets.inner.lock().recorder.lock().withdrawn.extend(withdrawn);
                 return (Delivered::Withdrawn, None);
@@ -338,9 +338,9 @@ impl Deliver for Way {
 }
 
 /// Responds like a process without a free slot.
-async fn decline(may_send: MaySend, rule: BusyRule) -> (Exchanged, Learned) {
+async fn decline(extras: Extras, may_send: MaySend, rule: BusyRule) -> (Exchanged, Learned) {
     let mut learned = Learned::default();
-    if !may_send() {
+    if !extras.make_claim().await || !may_send() {
         return ((Delivered::Withdrawn, None), learned);
     }
 

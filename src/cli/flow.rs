@@ -21,11 +21,12 @@ Examples:
   xcron flow set https://api.example --rate 10/m    # tasks with this target and no flow
   xcron flow set billing-api --concurrency 40       # keeps the rate
   xcron flow set billing-api --reset rate
+  xcron flow set 'customer-*' --concurrency 2       # each matching flow separately
   xcron flow pause https://api.example --until 2h --note 'maintenance'
   xcron flow resume https://api.example
   xcron flow list
   xcron task list --flow billing-api";
-const NAME: &str = "The flow's name, or a target such as https://api.example:8443";
+const NAME: &str = "The flow's name, a pattern such as 'customer-*', or a target such as https://api.example:8443";
 
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
@@ -96,7 +97,10 @@ fn activity(flow: &Flow, cell: fn(&FlowActivity) -> String) -> String {
 
 /// The flow's adaptive limit, unless a `concurrency` replaces it.
 fn adaptive_limit(flow: &Flow) -> Option<usize> {
-    Some(flow.learned.filter(|_| flow.concurrency.is_none())?.connect_limit)
+    if flow.concurrency.is_some() && flow.pattern.is_none() {
+        return None;
+    }
+    Some(flow.learned?.connect_limit)
 }
 
 const LEARNED: Table<Flow> = Table {
@@ -116,6 +120,7 @@ const FLOWS: Table<Flow> = Table {
         Column::id("name", |flow: &Flow| flow.name.clone()),
         Column::text("rate", |flow: &Flow| optional(flow.rate.as_ref())),
         Column::text("concurrency", |flow: &Flow| optional(flow.concurrency)),
+        Column::text("pattern", |flow: &Flow| optional(flow.pattern.as_ref())).minor(),
         // `{:?}` keeps the `.0` of a whole number, as JSON does.
         Column::text("per second", |flow: &Flow| {
             activity(flow, |now| format!("{:?}", now.per_second))
@@ -194,6 +199,10 @@ fn absolute(time: ScheduleTime) -> anyhow::Result<Timestamp> {
 
 /// A limit or a pause for a misspelled name would hold nothing back.
 async fn note_if_unused(api: &Api, name: &str) {
+    if xcron_core::flow::is_pattern(name) {
+        return;
+    }
+
     let request = api
         .auxiliary_client()
         .tasks()

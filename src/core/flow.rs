@@ -184,13 +184,18 @@ pub fn flow_keys_of(task: &TaskId, definition: &Definition) -> Vec<String> {
     keys
 }
 
+/// Whether a flow's name or key is a pattern, such as `customer-*`. No task can have such a flow.
+pub fn is_pattern(name: &str) -> bool {
+    name.ends_with('*') && !name.contains("://")
+}
+
 /// Whether a flow's name could be meant as a host, such as `api.example`, `localhost` or `shop:8080`.
 pub fn looks_like_host(name: &str) -> bool {
     let has_port = name
         .rsplit_once(':')
         .is_some_and(|(_, port)| port.parse::<u16>().is_ok());
     let is_host = has_port || name.contains('.') || name == "localhost";
-    is_host && !name.contains("://") && timers_flow_of(name).is_none()
+    is_host && !name.contains("://") && !is_pattern(name) && timers_flow_of(name).is_none()
 }
 
 /// Returns `timers-HASH` for that name itself, and for the flow `timers-HASH:HANDLER` of one of its handlers.

@@ -13,6 +13,8 @@ pub const PREVIOUS_VERSION: &str = "0.7.0";
 
 /// The first release that stores the `overdue` of an alert rule even if it equals its default.
 pub const STATED_OVERDUE_SINCE: u16 = 8;
+/// The first release that applies the limits of a pattern, such as `customer-*`, to the matching flows.
+pub const FLOW_PATTERNS_SINCE: u16 = 8;
 
 #[cfg(test)]
 mod tests {

@@ -28,8 +28,12 @@ struct Flows<'a> {
 }
 
 impl Flows<'_> {
-    /// The page of a target, or else the tasks of a named flow, by which runs cannot be filtered.
+    /// The page of a target, or else the tasks of a named flow, by which runs cannot be filtered. A pattern leads to
+    /// its flows.
     fn link(&self, name: &str) -> String {
+        if let Some(start) = name.strip_suffix('*') {
+            return self.v.link_to(with_parameter("/flows", "search", start));
+        }
         match filter_of(name) {
             "target" => self.v.link_to(with_parameter("/flows/target", "target", name)),
             filter => self.v.task_list_url(filter, name),
@@ -40,6 +44,10 @@ impl Flows<'_> {
         let visit = self.v;
         if flow.paused.is_some() {
             return Badge::new("paused", visit.t("Paused"));
+        }
+
+        if flow.name.ends_with('*') {
+            return Badge::new("idle", visit.t("For each matching flow"));
         }
 
         match &flow.activity {

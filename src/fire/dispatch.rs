@@ -20,7 +20,7 @@ use crate::flows::child_flows::LimitedQueue;
 use crate::lane_owners::LaneOwners;
 use crate::metrics::Metrics;
 use crate::outbox::Outbox;
-use crate::queues::{FireQuotas, PROBES, QueueLimits, Queues, TargetLoad};
+use crate::queues::{FireQuotas, PROBES, PatternFinder, QueueLimits, Queues, TargetLoad};
 use crate::recorder::Recorder;
 use crate::recovery::Recovery;
 use crate::speeds::Speeds;
@@ -71,6 +71,7 @@ mod batch;
 mod bursts;
 mod busy;
 mod calendar;
+mod claim;
 mod concurrent;
 mod count;
 mod enqueue;
@@ -80,6 +81,7 @@ mod loaded_task;
 mod lost;
 mod outcomes;
 mod pacing;
+mod patterns;
 mod paused_targets;
 mod persistent;
 mod prepare;
@@ -228,8 +230,9 @@ struct Inner {
     /// Number of fires that are being attempted or reported.
     active: AtomicUsize,
     became_idle: Notify,
-    /// Number of callback requests that are on their way.
-    calling: AtomicUsize,
+    /// Numbers of callback requests that are on their way: those that began before `is_told_to_stop`, and after.
+    calling: [AtomicUsize; 2],
+    is_told_to_stop: AtomicBool,
     suspects: SuspectTargets,
     /// No new fire starts any more.
     is_stopping: AtomicBool,
@@ -284,7 +287,8 @@ impl Dispatcher {
             is_held: AtomicBool::new(false),
             active: AtomicUsize::new(0),
             became_idle: Notify::new(),
-            calling: AtomicUsize::new(0),
+            calling: Default::default(),
+            is_told_to_stop: AtomicBool::new(false),
             suspects: SuspectTargets::default(),
             is_stopping: AtomicBool::new(false),
         }))
@@ -340,10 +344,14 @@ impl Dispatcher {
         self.0.queues.lock().retain(|waiting| waiting.run.group != group);
     }
 
-    /// From now on the fires of these targets, and no others, begin only with a permit. Before the first call no fire begins at all: after
-    /// a restart a paused flow would fire.
-    pub fn limit(&self, targets: &BTreeSet<Target>) {
-        self.0.queues.lock().limit(targets);
+    /// From now on the fires of these targets, and of the flows that match a pattern, begin only with a permit. Before the
+    /// first call no fire begins at all: after a restart a paused flow would fire.
+    pub(crate) fn limit(&self, targets: &BTreeSet<Target>, patterns: Option<PatternFinder<Target>>) {
+        {
+            let mut queues = self.0.queues.lock();
+            queues.set_patterns(patterns);
+            queues.limit(targets);
+        }
         self.0.knows_limits.store(true, Ordering::SeqCst);
         self.start_allowed();
     }
@@ -384,8 +392,8 @@ impl Dispatcher {
         targets.map(|target| queues.load(target)).collect()
     }
 
-    /// The queues that have runs, and to which any limit applies.
-    pub(crate) fn limited_queues(&self) -> Vec<LimitedQueue> {
+    /// The queues that have runs, and to which any limit applies. Of those under a pattern, it lists only `matched`.
+    pub(crate) fn limited_queues(&self, matched: impl Iterator<Item = Target>) -> Vec<LimitedQueue> {
         let queues = self.0.queues.lock();
         let describe = |flow| {
             let load = queues.load(flow);
@@ -398,7 +406,8 @@ impl Dispatcher {
                 may_start: 0,
             }
         };
-        let with_runs = queues.needing_permits().filter(|flow| queues.counts(*flow) != (0, 0));
+        let flows = queues.needing_permits().chain(matched);
+        let with_runs = flows.filter(|flow| queues.counts(*flow) != (0, 0));
         with_runs.map(describe).collect()
     }
 
@@ -473,13 +482,15 @@ impl Dispatcher {
         }
 
         // A follower's name is unknown until its first attempt, so its waiting runs count for its nearest limit.
-        for queue in self.limited_queues() {
+        for queue in self.limited_queues(std::iter::empty()) {
             if !flows.contains_key(&queue.flow)
                 && let Some((_, activity)) = queue.limits.first().and_then(|limit| flows.get_mut(limit))
             {
                 activity.waiting += queue.load.wanting as u64;
             }
         }
+
+        self.count_unlisted_for_their_patterns(&mut flows);
 
         let held = self.0.parts.deliver.held_attempts();
         let flow = |(target, (key, recorded))| {
@@ -533,7 +544,7 @@ impl Dispatcher {
         let mut looks = 0;
         while looks < STRANDED_POLLS {
             tokio::time::sleep(STRANDED_POLL_INTERVAL).await;
-            let is_calling = self.0.calling.load(Ordering::SeqCst) > 0;
+            let is_calling = self.0.calling.iter().any(|count| count.load(Ordering::SeqCst) > 0);
             let can_record = |group: &Group| group.has_fires() && group.may_act();
             let is_hopeful = is_calling || self.0.parts.groups.with_tasks().any(|group| can_record(&group));
             looks = if is_hopeful { 0 } else { looks + 1 };

@@ -18,9 +18,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt, StreamExt};
 use tokio::sync::watch;
 
 use crate::Metrics;
@@ -28,16 +28,19 @@ use crate::dispatch::Dispatcher;
 use crate::features::jobs::JobCounts;
 use crate::flows::child_flows::{LimitedQueue, Stage};
 use crate::flows::flow::Flow;
+use crate::flows::patterns::PatternLines;
 use crate::flows::slots::LedGroups;
 use crate::queues::FireQuotas;
 use xcron_core::directory::Directory;
-use xcron_core::flow::{Ask, Grant, Pace, TELL_US, target_of_flow};
+use xcron_core::flow::{Ask, Grant, Pace, TELL_US, is_pattern, target_of_flow};
 use xcron_core::target::Target;
 use xcron_runtime::clock::Clock;
 
 pub(crate) mod child_flows;
 mod expected;
 mod flow;
+mod matched;
+mod patterns;
 mod slots;
 
 /// Shortest sleep. Callbacks that may begin in the meantime begin together.
@@ -85,6 +88,10 @@ struct Keeper {
     parts: FlowParts,
     flows: BTreeMap<Target, Flow>,
     jobs: JobCounts,
+    /// The flows that have their limits from a pattern. The active ones are in `flows` too.
+    matched: PatternLines,
+    /// The directory from which the limits were taken, if it has a pattern.
+    patterns: Option<Arc<Directory>>,
     /// The directory was read once.
     is_known: bool,
     /// The revision of the directory whose quotas the dispatcher has, and when it got them.
@@ -102,6 +109,8 @@ pub async fn keep_flows(parts: FlowParts) {
         parts,
         flows: BTreeMap::new(),
         jobs: dispatcher.job_counts(),
+        matched: PatternLines::default(),
+        patterns: None,
         is_known: false,
         quotas_of: None,
     };
@@ -119,7 +128,13 @@ pub async fn keep_flows(parts: FlowParts) {
         let sleep = (dispatcher.keep_quotas()).map_or(sleep, |turn| sleep.min(turn.saturating_sub(now)));
         tokio::select! {
             biased;
-            Some((flow, grant)) = asking.next(), if !asking.is_empty() => keeper.answered(flow, grant),
+            Some((flow, grant)) = asking.next(), if !asking.is_empty() => {
+                keeper.answered(flow, grant);
+                // A pass visits every flow, so one must serve all responses that have come.
+                while let Some(Some((flow, grant))) = asking.next().now_or_never() {
+                    keeper.answered(flow, grant);
+                }
+            }
             changed = directory.changed() => if changed.is_err() { return },
             () = dispatcher.wants_permits() => {}
             () = tokio::time::sleep(sleep.max(SLEEP_MIN)) => {}
@@ -150,11 +165,11 @@ impl Keeper {
     }
 
     /// Takes over the limits and the hold in the directory. Called at least once a second, so it also ends timed pauses.
-    fn learn(&mut self, directory: &Directory) {
+    fn learn(&mut self, directory: &Arc<Directory>) {
         // Before the first limits are set, because these let fires begin.
         self.parts.dispatcher.set_restored(directory.restored().cloned());
         self.parts.dispatcher.hold(directory.holds_firing());
-        let metrics = &self.parts.metrics;
+        let metrics = self.parts.metrics.clone();
         metrics.firing_held.set(directory.holds_firing());
         metrics
             .continuous_backup
@@ -162,33 +177,52 @@ impl Keeper {
         metrics.last_backup.set(directory.last_backup_ms().unwrap_or(0) / 1_000);
         let now_ms = self.parts.dispatcher.now_ms();
         let limits = directory.limited_flow_keys(now_ms).into_iter().map(|key| {
-            let stored = directory.flow_pace(key);
-            // Rates count in real time, which an advance of the test clock does not wait for.
-            let rate = stored.rate.filter(|_| self.parts.clock.frozen().is_none());
-            let pace = (!directory.is_flow_paused(key, now_ms)).then_some(Pace { rate, ..stored });
+            let pace = (!directory.is_flow_paused(key, now_ms)).then(|| self.pace_of(directory, key));
             (target_of_flow(key), (key, pace))
         });
         let limits: BTreeMap<Target, (&String, Option<Pace>)> = limits.collect();
-        let is_same = limits.len() == self.flows.len()
-            && limits
-                .iter()
-                .all(|(target, (_, pace))| self.flows.get(target).is_some_and(|flow| flow.pace == *pace));
+        let stated = self.flows.iter().filter(|(_, flow)| flow.turn.is_none());
+        let is_same = stated
+            .map(|(target, flow)| (target, flow.pace))
+            .eq(limits.iter().map(|(target, (_, pace))| (target, *pace)));
         if is_same && self.is_known {
             return;
         }
         self.is_known = true;
-        for (_, gone) in self.flows.extract_if(.., |target, _| !limits.contains_key(target)) {
+
+        let is_gone = |target: &Target, flow: &mut Flow| flow.turn.is_none() && !limits.contains_key(target);
+        for (_, gone) in self.flows.extract_if(.., is_gone) {
             metrics.flow_waiting.remove(&gone.name);
             metrics.flow_in_flight.remove(&gone.name);
         }
+        let has_pattern = limits.values().any(|(key, _)| is_pattern(key));
+        self.patterns = has_pattern.then(|| directory.clone());
+        let limited: BTreeSet<Target> = limits.keys().copied().collect();
+        self.rematch_active_flows(&limited);
+
         for (target, (name, pace)) in limits {
+            let metrics = (!is_pattern(name)).then_some(metrics.as_ref());
             let flow = self
                 .flows
                 .entry(target)
                 .or_insert_with(|| Flow::new(name, pace, metrics));
             flow.change(pace);
         }
-        let limited: BTreeSet<Target> = self.flows.keys().copied().collect();
+        self.pass_limits_on(&limited);
+    }
+
+    /// The flow's own limits, or else its pattern's.
+    fn pace_of(&self, directory: &Directory, key: &str) -> Pace {
+        let mut pace = directory.effective_pace(key);
+        // Rates count in real time, which an advance of the test clock does not wait for.
+        if self.parts.clock.frozen().is_some() {
+            pace.rate = None;
+        }
+        pace
+    }
+
+    /// Tells the dispatcher and the count of jobs about new limits. `limited` are the flows with stored limits.
+    fn pass_limits_on(&mut self, limited: &BTreeSet<Target>) {
         // A rate lets one callback begin at a time.
         let at_once = |pace: Pace| pace.rate.map_or(pace.concurrency.unwrap_or(u32::MAX) as usize, |_| 1);
         let connections = self
@@ -197,10 +231,13 @@ impl Keeper {
             .map(|(target, flow)| (*target, flow.pace.map_or(0, at_once)));
         self.parts.dispatcher.limit_connections(connections.collect());
         let concurrency_of = |(target, flow): (&Target, &Flow)| Some((*target, flow.pace?.concurrency? as usize));
-        let counted: BTreeMap<Target, usize> = self.flows.iter().filter_map(concurrency_of).collect();
+        let mut counted: BTreeMap<Target, usize> = self.flows.iter().filter_map(concurrency_of).collect();
         self.jobs.watch(counted.keys().copied());
+        self.jobs.list_all_as_newly_led();
+
+        counted.retain(|flow, _| limited.contains(flow));
         self.parts.dispatcher.set_explicit_flows(counted);
-        self.parts.dispatcher.limit(&limited);
+        self.parts.dispatcher.limit(limited, self.pattern_finder());
         if self.parts.clock.frozen().is_some() {
             self.parts.dispatcher.revisit_held_runs();
         }
@@ -209,7 +246,8 @@ impl Keeper {
     /// Lets callbacks begin whose time has come, and asks for more. Returns how long there is nothing to do.
     fn pass(&mut self, asking: &mut Asking) -> Duration {
         let now_us = self.now_us();
-        let mut queues = self.parts.dispatcher.limited_queues();
+        let active = self.matched.active().map(|matched| matched.flow);
+        let mut queues = self.parts.dispatcher.limited_queues(active);
         // After the loads, so that a request that has just become a job is counted twice rather than not at all.
         self.jobs.update(now_us);
         let led = self.parts.ledgers.led();
@@ -229,9 +267,12 @@ impl Keeper {
             asking,
             next_us: u64::MAX,
         };
-        for stage in [Stage::Handler, Stage::Timers, Stage::Last] {
+        for stage in [Stage::Own, Stage::Timers, Stage::Target] {
             self.apply_stage(stage, &mut queues, &mut iteration);
         }
+
+        let next_turn_us = self.take_turns(&queues, now_us);
+        iteration.run_again_by(next_turn_us);
 
         queues.retain(|queue| queue.may_start > 0);
         for queue in &queues {

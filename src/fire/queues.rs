@@ -28,6 +28,7 @@ use xcron_runtime::fast_map::FastMap;
 use self::capacity::Capacity;
 use self::child_flows::Parents;
 use self::health::{Health, TrackRecord};
+use self::patterns::Patterns;
 use self::share::{QueuePosition, Share};
 use self::slow::{SlowPaths, SlowUsage};
 
@@ -37,6 +38,7 @@ mod busy;
 mod capacity;
 mod child_flows;
 mod health;
+mod patterns;
 mod share;
 mod slow;
 mod succession;
@@ -45,6 +47,7 @@ mod wide;
 pub use allowance::Allowance;
 pub(crate) use capacity::LoadSignal;
 pub use health::{PROBES, Reaction};
+pub(crate) use patterns::{MatchedFlow, PatternFinder};
 pub use slow::SlowLimits;
 
 /// Most idle flows whose health is remembered.
@@ -136,6 +139,7 @@ pub struct Queues<K, T> {
     explicit: BTreeMap<K, usize>,
     /// The flows of timers that have items (`queues/child_flows.rs`).
     followers: BTreeMap<K, Parents<K>>,
+    patterns: Patterns<K>,
 }
 
 /// What a flow has.
@@ -168,6 +172,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             limited: BTreeSet::new(),
             explicit: BTreeMap::new(),
             followers: BTreeMap::new(),
+            patterns: Patterns::default(),
         }
     }
 
@@ -331,11 +336,13 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         self.needs_permit(target) || has_quota()
     }
 
-    /// From now on the items of these flows and of their followers, and no others, begin only with a flow permit.
+    /// From now on the items of these flows and of their followers, and those under a pattern, begin only with a
+    /// flow permit.
     pub fn limit(&mut self, limited: &BTreeSet<K>) {
         self.limited.clone_from(limited);
         let mut targets = limited.clone();
         targets.extend(self.limited_child_flows());
+        targets.extend(self.patterns.matched.keys());
 
         let freed = self.flow_permits.keys().filter(|target| !targets.contains(target));
         let changed: BTreeSet<K> = freed.copied().chain(targets.iter().copied()).collect();
@@ -498,6 +505,7 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         }
         if queue.waiting_count() == 0 && queue.in_flight == 0 {
             self.stop_following(target);
+            self.forget_name(target);
             self.remember_idle(target);
         }
         Some(result)

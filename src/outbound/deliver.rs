@@ -52,6 +52,8 @@ mod connector;
 mod credentials;
 mod endpoint;
 mod failure;
+#[cfg(target_os = "linux")]
+mod full_window;
 mod headers;
 mod limiter;
 mod link;
@@ -113,6 +115,25 @@ pub struct Extras {
     pub reading: Reading,
     /// Only for a long job.
     pub report_to: Option<Box<ReportTo>>,
+    /// Only for an at-most-once run.
+    pub claim: Option<Arc<dyn Claim>>,
+}
+
+impl Extras {
+    /// Makes the claim, if the run needs one. Returns whether the run may be sent.
+    pub async fn make_claim(&self) -> bool {
+        match &self.claim {
+            Some(claim) => claim.make().await,
+            None => true,
+        }
+    }
+}
+
+/// Records that an at-most-once run is about to be sent. A crash loses a claimed run, so the claim comes after the wait
+/// for the adaptive limit, and after connecting.
+pub trait Claim: Debug + Send + Sync {
+    /// Returns whether the run may be sent.
+    fn make(&self) -> Pin<Box<dyn Future<Output = bool> + Send + '_>>;
 }
 
 /// Where a long job sends its reports.
@@ -285,10 +306,17 @@ pub trait Deliver: Debug + Send + Sync {
     /// target may have received the request already.
     fn deliver(&self, attempt: Attempt, may_send: MaySend) -> Delivering;
 
-    /// Like [`Self::deliver`], with the headers of a long job, and reading the response's body. The default ignores `extras`.
-    fn exchange(&self, attempt: Attempt, _extras: Extras, may_send: MaySend) -> Exchanging {
+    /// Like [`Self::deliver`], with the claim, the headers of a long job, and reading the response's body. The default
+    /// makes only the claim.
+    fn exchange(&self, attempt: Attempt, extras: Extras, may_send: MaySend) -> Exchanging {
         let delivering = self.deliver(attempt, may_send);
-        Box::pin(async move { (delivering.await, None) })
+        Box::pin(async move {
+            if extras.make_claim().await {
+                (delivering.await, None)
+            } else {
+                (Delivered::Withdrawn, None)
+            }
+        })
     }
 
     /// Like [`Self::exchange`], with what was learned. The default learns nothing.

@@ -153,7 +153,7 @@ pub async fn run<L: crate::Listen, P: net::ListenPeers>(
         fault = node.failure.wait() => Err(NodeError::Fault(fault)),
         error = forgotten(memory.as_ref(), node.identity_store.as_ref()) => Err(error),
         duplicate = node.cluster.duplicate() => Err(BootstrapError::duplicate(node.groups.node(), &duplicate).into()),
-        () = &mut shutdown => Ok(Reason::Told),
+        reason = node.serve_until_told(shutdown) => Ok(reason),
         never = serving => match never {},
         error = newcomer::delay_readiness(&node, &awaited) => Err(error.into()),
         never = watchdog::run(&node, &api, &verdicts, monitor) => match never {},
@@ -298,8 +298,8 @@ fn mark_drained(identity_store: &dyn IdentityStore) -> Result<(), NodeError> {
 /// Why a node stops in order.
 #[derive(Clone, Copy, Debug)]
 enum Reason {
-    /// It received a signal.
-    Told,
+    /// It received a signal at this monotonic time.
+    Told(Duration),
     /// It was drained: it leads nothing and has no replicas.
     Drained,
 }
@@ -339,13 +339,36 @@ struct Node {
 }
 
 impl Node {
+    /// Completes when the node should stop serving, after `signal`. If no other node could take over, it must wait for
+    /// its callbacks in flight anyway, and so keeps working until those have ended.
+    async fn serve_until_told(&self, signal: impl Future<Output = ()>) -> Reason {
+        signal.await;
+        let told_at = self.clock.monotonic();
+
+        if !self.cluster.can_be_spared() {
+            self.log_callbacks_in_flight();
+            let reserved = SETTLE_TIMEOUT + TRANSFER_TIMEOUT + LAST_TIMEOUT + CLOSE_TIMEOUT;
+            let longest = Duration::from_millis(self.config.stop_timeout_ms).saturating_sub(reserved);
+            drop(tokio::time::timeout(longest, self.dispatcher.outlast_current_requests()).await);
+        }
+        Reason::Told(told_at)
+    }
+
+    fn log_callbacks_in_flight(&self) {
+        if let (_, in_flight @ 1..) = self.dispatcher.load() {
+            tracing::info!(in_flight, "waiting for in-flight callbacks");
+        }
+    }
+
     /// Stops in order, within the time that the reason allows.
     async fn stop(mut self, reason: Reason, front: ApiServer) {
-        let longest = match reason {
-            Reason::Told => Duration::from_millis(self.config.stop_timeout_ms),
-            Reason::Drained => TRANSFER_TIMEOUT + Duration::from_millis(ATTEMPT_TIMEOUT_MS_MAX) + 2 * REQUESTS_TIMEOUT,
+        let end = match reason {
+            Reason::Told(at) => at + Duration::from_millis(self.config.stop_timeout_ms),
+            Reason::Drained => {
+                let longest = TRANSFER_TIMEOUT + Duration::from_millis(ATTEMPT_TIMEOUT_MS_MAX) + 2 * REQUESTS_TIMEOUT;
+                self.clock.monotonic() + longest
+            }
         };
-        let end = self.clock.monotonic() + longest;
         let left = || end.saturating_sub(self.clock.monotonic());
         let left_for_callbacks = || left().saturating_sub(LAST_TIMEOUT + CLOSE_TIMEOUT);
 
@@ -386,9 +409,7 @@ impl Node {
 
     /// Waits at most `longest` for the callbacks in flight. The groups that this node leads keep running meanwhile.
     async fn wait_for_callbacks(&self, longest: Duration) {
-        if let (_, in_flight @ 1..) = self.dispatcher.load() {
-            tracing::info!(in_flight, "waiting for in-flight callbacks");
-        }
+        self.log_callbacks_in_flight();
 
         let mut ended = std::pin::pin!(tokio::time::timeout(longest, self.dispatcher.wind_down()));
         while tokio::time::timeout(ROUND_INTERVAL, &mut ended).await.is_err() {

@@ -75,6 +75,11 @@ pub struct Flow {
     pub rate: Option<String>,
     /// The flow's limit on concurrent callbacks.
     pub concurrency: Option<u32>,
+    /// The pattern that matches the flow's name, such as `customer-*`. Its limits apply unless the flow has its own.
+    /// Omitted if there is none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "String")]
+    pub pattern: Option<String>,
     /// When and why the flow was paused. Null if it is not paused.
     pub paused: Option<FlowPause>,
     /// The flow's current load. Present only in a list with `activity=true`.

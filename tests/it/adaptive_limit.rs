@@ -130,3 +130,49 @@ async fn a_limit_that_concurrency_replaces_is_not_shown() {
     call(&mut node.client(), Method::PUT, "/v1/flows/shop", limits).await;
     eventually("the limit is hidden", async || (!shows_limit()).then_some(())).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_crash_loses_no_at_most_once_run_that_was_waiting_for_the_limit() {
+    let (place, (listener, callback)) = (Place::new(), busy_target().await);
+    let node = place.node().start().await;
+    for number in 0..TASKS {
+        let task = json!({
+            "id": format!("t{number}"), "delivery": "at_most_once", "schedule": {"after": "1s"}, "callback": callback,
+        });
+        call(&mut node.client(), Method::POST, "/v1/tasks", task).await;
+    }
+    eventually("the first wave is in flight, and the rest waits", async || {
+        let flow = &get(&node, "/v1/flows?activity=true").await["flows"][0]["activity"];
+        (flow["in_flight"] == FIRST_WAVE && flow["waiting"] == TASKS - FIRST_WAVE).then_some(())
+    })
+    .await;
+    node.kill();
+
+    let sink = Sink::accept_from(listener);
+    let _node = place.node().start().await;
+    eventually("the runs that waited are sent", async || {
+        let generations: Vec<u64> = sink.arrivals().iter().map(|arrival| arrival.generation).collect();
+        (generations.iter().filter(|generation| **generation > 1).count() >= TASKS - FIRST_WAVE).then_some(())
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_healthy_run_passes_those_that_hang_on_its_path() {
+    let (place, sink) = (Place::new(), Sink::start().await);
+    let node = place.node().start().await;
+    // Segments with a digit do not tell paths apart, so these two share one limit.
+    let timer = |id: String, path| json!({"id": id, "schedule": {"after": "1s"}, "callback": {"url": sink.url(path)}});
+    let hanging = (0..100).map(|number| timer(format!("locked-{number}"), "/hang/1"));
+    call(&mut node.client(), Method::POST, "/v1/tasks:batch", hanging.collect()).await;
+    sink.wait_for_count(8).await;
+
+    call(
+        &mut node.client(),
+        Method::POST,
+        "/v1/tasks",
+        timer("healthy".to_owned(), "/hang/2"),
+    )
+    .await;
+    sink.wait_for("healthy", 1).await;
+}

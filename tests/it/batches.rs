@@ -236,11 +236,14 @@ async fn only_equal_requests_are_joined_and_only_up_to_their_maximum() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_has_at_most_four_mebibytes() {
+async fn a_request_fits_into_the_mebibyte_that_nginx_allows() {
     let mut setup = Setup::start().await;
     let callback = json!({"url": format!("{}/large", setup.url), "body": "x".repeat(60_000), "batch": {}});
     setup.run_together(std::iter::repeat_n(callback, 80)).await;
-    assert_eq!(setup.requests(), [("/large".to_owned(), 11), ("/large".to_owned(), 69)]);
+    assert_eq!(
+        setup.requests(),
+        [12, 17, 17, 17, 17].map(|runs| ("/large".to_owned(), runs))
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

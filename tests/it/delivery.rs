@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use hyper::Method;
 use parking_lot::Mutex;
-use serde_json::Value;
+use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::timeout;
@@ -471,4 +471,49 @@ async fn an_attempt_ends_long_before_its_timeout_if_the_receivers_machine_dies()
         node.stderr().contains("run failed").then_some(())
     })
     .await;
+}
+
+/// Creates an at-most-once timer whose request is far larger than the window of the returned listener, which reads nothing.
+async fn fill_a_receivers_window(node: &Node) -> TcpListener {
+    let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
+    socket.set_recv_buffer_size(4_096).expect("a small window");
+    socket.bind(([127, 0, 0, 1], 0).into()).expect("a free port");
+    let listener = socket.listen(16).expect("it listens");
+
+    let url = format!("http://{}/ok", listener.local_addr().expect("it listens"));
+    let task = json!({
+        "delivery": "at_most_once", "schedule": {"after": "1s"}, "callback": {"url": url, "body": "x".repeat(60_000)},
+    });
+    node.client().update("large", None, task.to_string()).await.done();
+    // Linux would give up after 12 s.
+    tokio::time::sleep(Duration::from_secs(18)).await;
+    listener
+}
+
+mod long {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_receiver_that_is_too_busy_to_read_a_large_request_gets_its_whole_timeout() {
+        let place = Place::new();
+        let node = place.node().start().await;
+        let _sink = Sink::accept_from(fill_a_receivers_window(&node).await);
+        assert_eq!(ended(&mut node.client(), "large").await["verdict"], "delivered");
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_machine_that_dies_with_a_full_window_is_noticed() {
+        let test = "delivery::long::a_machine_that_dies_with_a_full_window_is_noticed";
+        if !namespace::is_inside(&["--map-root-user", "--net"], test, "needs unshare -rn, and ip") {
+            return;
+        }
+        let place = Place::new();
+        let node = place.node().start().await;
+        let _listener = fill_a_receivers_window(&node).await;
+        assert!(!node.stderr().contains("run failed"));
+
+        let status = Command::new("ip").args(["link", "set", "lo", "down"]).status();
+        assert!(status.is_ok_and(|status| status.success()));
+        node.logs("run failed").await;
+    }
 }

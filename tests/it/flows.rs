@@ -184,18 +184,13 @@ async fn an_explicit_concurrency_overrides_the_adaptive_limit() {
         json!({"concurrency": 200}),
     )
     .await;
-    // The first responses raise the flow's share of the node above the adaptive limit, which is 96 with this timeout.
-    for (flow, path, runs, total) in [
-        ("adaptive", "/ok", 8, 8),
-        ("adaptive", "/hang", 110, 8 + 96),
-        ("explicit", "/hang", 10, 8 + 96 + 10),
-    ] {
-        let task =
-            json!({"flow": flow, "schedule": {"after": "0s"}, "callback": {"url": sink.url(path), "timeout": "30s"}});
+    // The first flow fills the adaptive limit of the path with its first wave.
+    for (flow, runs, total) in [("adaptive", 8, 8), ("explicit", 100, 8 + 100)] {
+        let task = json!({"flow": flow, "schedule": {"after": "0s"}, "callback": {"url": sink.url("/hang")}});
         call(&mut client, Method::POST, "/v1/tasks:batch", json!(vec![task; runs])).await;
         sink.wait_for_count(total).await;
     }
-    assert_eq!(sink.count(), 8 + 96 + 10);
+    assert_eq!(sink.count(), 8 + 100);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -38,6 +38,7 @@ mod edits;
 mod failures;
 mod firing;
 mod first_channel;
+mod flow_patterns;
 mod flows;
 mod front;
 mod gate;

@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use parking_lot::Mutex;
 
 use crate::raft::Groups;
-use xcron_core::flow::{Ask, FlowLedger, Grant, Pace};
+use xcron_core::flow::{Ask, FlowLedger, Grant, Pace, TELL_US};
 use xcron_core::target::Target;
 use xcron_runtime::clock::Clock;
 use xcron_types::id::{GroupId, NodeId};
@@ -25,15 +25,22 @@ struct Inner {
     led: HashMap<GroupId, (u64, u64)>,
     /// The ledgers, with the generation of their groups.
     flows: HashMap<Target, (u64, FlowLedger)>,
+    /// When idle ledgers were last dropped, in microseconds.
+    swept_us: u64,
 }
 
 impl FlowLedgers {
-    /// Notes since when this node leads its groups. Called often, so that a ledger that is needed later knows it.
+    /// Notes since when this node leads its groups, and drops idle ledgers. Called often, so that a ledger that is needed later knows it.
     pub(super) fn note_led(&self, groups: &Groups, clock: &dyn Clock) -> usize {
         let now_us = micros(clock);
         let led = groups.with_tasks();
         let led = led.filter_map(|group| Some((group.id(), group.leads()?.generation)));
         let mut inner = self.0.lock();
+        if now_us >= inner.swept_us + TELL_US {
+            inner.swept_us = now_us;
+            inner.flows.retain(|_, (_, ledger)| !ledger.is_idle(now_us));
+        }
+
         let before = std::mem::take(&mut inner.led);
         inner.led = led
             .map(|(group, generation)| {

@@ -67,6 +67,7 @@ pub struct FlowLedger {
     /// What each node has, and when it has told so.
     held: BTreeMap<NodeId, (u32, u64)>,
     seniority: OldestFirst,
+    asked_us: u64,
 }
 
 impl FlowLedger {
@@ -78,7 +79,13 @@ impl FlowLedger {
             recorded: None,
             held: BTreeMap::new(),
             seniority: OldestFirst::default(),
+            asked_us: since_us,
         }
+    }
+
+    /// Whether nobody has asked for so long that a new ledger would grant the same.
+    pub fn is_idle(&self, now_us: u64) -> bool {
+        now_us > self.asked_us + AHEAD_US + FORMER_US.max(FORGET_US)
     }
 
     /// Whether the turns of a flow with this pace must be recorded.
@@ -94,6 +101,7 @@ impl FlowLedger {
     /// Answers a node, and leaves the slots to nodes whose runs were due before `oldest_due_ms`. `now_us` is by the
     /// same clock.
     pub fn grant_by_age(&mut self, node: NodeId, ask: Ask, oldest_due_ms: u64, pace: Pace, now_us: u64) -> Grant {
+        self.asked_us = now_us;
         let rank = self.seniority.take_rank(node, oldest_due_ms, now_us);
         let grant = self.grant_behind(self.seniority.wanted_ahead(rank), node, ask, pace, now_us);
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use self::slow::SLOW_AFTER;
 use crate::dispatch::attempt_report::{AttemptReport, Blocked, NextStep, Requeue};
+use crate::dispatch::claim::RunClaim;
 use crate::dispatch::concurrent::may_overlap;
 use crate::dispatch::loaded_task::{AttemptOutcome, LoadedTask};
 use crate::dispatch::read::Step;
@@ -101,32 +102,16 @@ impl Dispatcher {
         Ok(AttemptReport::without_outcome(NextStep::Defer(0)))
     }
 
-    /// Whether the attempt may start: returns the current time, or what happens to the task instead. Claims an at-most-once fire.
-    async fn admit(
-        &self,
-        group: &Group,
-        fire: Queued,
-        task: &LoadedTask,
-        attempt: DueAttempt,
-    ) -> Result<u64, NextStep> {
+    /// Whether the attempt may start: returns the current time, or what happens to the task instead.
+    fn admit(&self, group: &Group, fire: Queued, task: &LoadedTask, attempt: DueAttempt) -> Result<u64, NextStep> {
         if self.0.is_stopping.load(Ordering::SeqCst) {
             return Err(NextStep::Nothing);
         }
-        let now_ms = self
-            .look(fire, attempt, || group.may_fire())
-            .map_err(|blocked| blocked.next_step(fire, &task.state))?;
-        if !task.at_most_once {
-            return Ok(now_ms);
-        }
-        let window = self.0.parts.windows.of(fire.group);
-        window.with(|window| window.note_claim(&fire.ticket()));
-        if !self.claim(group, fire, &task.state, attempt, now_ms).await {
-            return Err(NextStep::Requeue);
-        }
-        self.admit_claimed(group, fire, task, attempt).await
+        self.look(fire, attempt, || group.may_fire())
+            .map_err(|blocked| blocked.next_step(fire, &task.state))
     }
 
-    /// The same for a claimed fire. It waits until the attempt may start, since no other node may make it.
+    /// Like [`Self::admit`], for a claimed run. Waits until the attempt may start, since no other node may make it.
     async fn admit_claimed(
         &self,
         group: &Group,
@@ -200,17 +185,20 @@ impl Dispatcher {
         task: &LoadedTask,
         attempt: DueAttempt,
     ) -> Result<AttemptOutcome, NextStep> {
-        // This comes before the claim. While a name server has not answered, the task leaves its permit to others and comes back
-        // later.
+        // While a name server has not answered, the task leaves its permit to others and comes back later.
         if !self.0.parts.deliver.is_ready_for(&task.id, &task.url).await {
             return Err(NextStep::Requeue);
         }
-        let mut now_ms = self.admit(group, fire, task, attempt).await?;
+        let mut now_ms = self.admit(group, fire, task, attempt)?;
+        let claim = task
+            .at_most_once
+            .then(|| RunClaim::new(self, group, fire, (task, attempt)));
         loop {
             let began = self.0.parts.clock.monotonic();
             let may_send = self.may_send(group, fire, task, attempt);
             let extras = Extras {
                 report_to: self.job_report_headers(fire, task, attempt, now_ms),
+                claim: claim.clone().map(|claim| claim as _),
                 ..self.response_settings(task)
             };
             let mut request = self.with_restore_header(task.request(fire, attempt, now_ms), [(task, attempt)]);
@@ -226,6 +214,7 @@ impl Dispatcher {
             };
             let ((delivered, captured), mut learned) =
                 self.deliver(runs, (task, attempt), request, extras, may_send).await;
+            let is_claimed = claim.as_ref().and_then(|claim| claim.is_accepted());
             match delivered {
                 Delivered::Ended { .. } if learned.is_busy => {
                     Box::pin(self.slow_down(fire, began)).await;
@@ -255,14 +244,17 @@ impl Dispatcher {
                 }
                 Delivered::NotTried(limit) => {
                     self.log_not_tried(limit);
-                    if !task.at_most_once {
+                    if is_claimed != Some(true) {
                         return Err(NextStep::Requeue);
                     }
                     tokio::time::sleep(LOCAL_LIMIT_PAUSE).await;
                 }
-                // A delete may fence the task until its commit: do not reconnect in a tight loop.
-                Delivered::Withdrawn if task.at_most_once => tokio::time::sleep(CLAIMED_POLL_INTERVAL).await,
-                Delivered::Withdrawn => return Err(self.after_withdrawal(group, fire, (task, attempt), learned)),
+                Delivered::Withdrawn => match is_claimed {
+                    // A delete may fence the task until its commit: do not reconnect in a tight loop.
+                    Some(true) => tokio::time::sleep(CLAIMED_POLL_INTERVAL).await,
+                    Some(false) => return Err(NextStep::Requeue),
+                    None => return Err(self.after_withdrawal(group, fire, (task, attempt), learned)),
+                },
             }
             now_ms = self.admit_claimed(group, fire, task, attempt).await?;
         }
@@ -313,7 +305,8 @@ impl Dispatcher {
         let (parts, now_ms) = (&self.0.parts, request.now_ms);
         let fire = runs.permit_holder;
         self.0.recorder.lock().begin(now_ms, fire.target, || task.flow_key());
-        self.0.calling.fetch_add(1, Ordering::SeqCst);
+        let calling = &self.0.calling[usize::from(self.0.is_told_to_stop.load(Ordering::SeqCst))];
+        calling.fetch_add(1, Ordering::SeqCst);
         let pacing = self.pacing(fire.target, task);
         let path = task.path(fire.is_result);
         let body_bytes = request.body.len();
@@ -328,7 +321,7 @@ impl Dispatcher {
             Box::pin(self.finish_slow_request(runs, path, body_bytes, attempting)).await
         };
 
-        self.0.calling.fetch_sub(1, Ordering::SeqCst);
+        calling.fetch_sub(1, Ordering::SeqCst);
         self.note_reachability(task, delivered);
         let waited_ms =
             || (now_ms.saturating_sub(attempt.not_before_ms)).min(parts.clock.monotonic_ms() - self.0.started_ms);

@@ -24,9 +24,12 @@ use xcron_core::batch::item_bytes;
 use xcron_core::due::DueAttempt;
 use xcron_runtime::fast_map::FastMap;
 use xcron_types::id::GroupId;
-use xcron_types::limits::{BATCHED_BYTES_IN_FLIGHT_MAX, BATCHED_BYTES_MAX};
+use xcron_types::limits::BATCHED_BYTES_IN_FLIGHT_MAX;
 
 use self::send::Member;
+
+/// Most bytes of one request's body: the default of nginx's `client_max_body_size`.
+const BATCHED_BYTES_SENT_MAX: usize = 1 << 20;
 
 mod offered;
 mod send;
@@ -333,7 +336,7 @@ impl Dispatcher {
     fn batch_bytes_max(&self, flow: FlowKey) -> usize {
         let now = self.0.parts.clock.monotonic();
         let lowered_limit = self.0.flow_statistics.lock().batch_bytes(flow, now);
-        lowered_limit.unwrap_or(BATCHED_BYTES_MAX)
+        lowered_limit.unwrap_or(BATCHED_BYTES_SENT_MAX)
     }
 
     /// Puts runs back at the front of their flow's queue, and starts as many as the limits allow.

@@ -334,7 +334,7 @@ fn common_pace(directory: &Directory, keys: &[String], now_ms: u64) -> Option<Pa
         if directory.is_flow_paused(key, now_ms) {
             return None;
         }
-        pace = pace.and(directory.flow_pace(key));
+        pace = pace.and(directory.effective_pace(key));
     }
     Some(pace)
 }

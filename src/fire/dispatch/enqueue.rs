@@ -43,6 +43,8 @@ struct FlowFacts {
     owner: FlowOwner<Target>,
     /// For transactional timers, the flow `timers-HASH` whose limits all their handlers share. May be this flow itself.
     parent_flow: Option<FlowKey>,
+    /// The key of a named flow, which a pattern may match.
+    key: Option<Arc<str>>,
 }
 
 /// The result of looking up the flows of some runs.
@@ -206,6 +208,7 @@ impl Dispatcher {
         Some(FlowFacts {
             owner: queues.owner(flow)?,
             parent_flow: queues.followed_timers(flow),
+            key: queues.flow_key(flow),
         })
     }
 
@@ -220,6 +223,9 @@ impl Dispatcher {
             // `owner` is the flow's namespace and host, towards whose concurrency limits the run will count.
             queues.push_for(flow, &facts.owner, queued);
 
+            if let Some(key) = &facts.key {
+                queues.name_flow(flow, key);
+            }
             // For example, the flow `timers-HASH:HANDLER` must also obey the limits of its parent, `timers-HASH`.
             if let Some(parent_flow) = facts.parent_flow {
                 queues.inherit_limits(flow, parent_flow);
@@ -290,6 +296,7 @@ fn facts_from_task(run: &Queued, task: &Task) -> FlowFacts {
             host,
         },
         parent_flow: flow_name.and_then(|name| parent_flow_of(&task.id, name)),
+        key: flow_name.map(|name| format!("{namespace}/{name}").into()),
     }
 }
 
@@ -304,7 +311,7 @@ fn explicit_flow_name<'t>(run: &Queued, task: &'t Task) -> Option<&'t str> {
 }
 
 /// Hashes the namespace together with the URL's scheme, host and port.
-fn host_key(namespace: &str, url: &str) -> HostKey {
+pub(super) fn host_key(namespace: &str, url: &str) -> HostKey {
     let is_default = namespace == Namespace::default().as_str();
     let scope = if is_default { None } else { Some(namespace) };
     target_in(scope, url)

@@ -261,12 +261,12 @@ impl Dispatcher {
         &self,
         group: &Group,
         fire: Queued,
-        state: &TaskState,
+        revision: u32,
         attempt: DueAttempt,
         at_ms: u64,
     ) -> bool {
         let op = Op::Claim(Claim {
-            of: fire_ref(fire, state.revision, attempt),
+            of: fire_ref(fire, revision, attempt),
             attempt: attempt.attempt,
             at_ms,
         });

@@ -20,7 +20,7 @@ impl Dispatcher {
 
         Extras {
             reading: response_rules,
-            report_to: None,
+            ..Extras::default()
         }
     }
 

@@ -5,6 +5,8 @@
 //! 2. the flow `timers-HASH`
 //! 3. its target
 //!
+//! The run of a flow that matches a pattern passes that flow's limit, and then its target's.
+//!
 //! A run that has passed one limit and waits for the next is *cleared*, and keeps its slot in the first.
 //! For example, the timers have a concurrency of 3, and their target a rate of one a second. Three timers are cleared,
 //! and start a second apart.
@@ -41,9 +43,10 @@ impl LimitedQueue {
 /// The order in which limits are applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stage {
-    Handler,
+    /// Any named flow but `timers-HASH`.
+    Own,
     Timers,
-    Last,
+    Target,
 }
 
 impl Stage {
@@ -51,8 +54,8 @@ impl Stage {
         let (_, name) = parts_of(flow_key);
         match timers_flow_of(name) {
             Some(timers) if timers == name => Self::Timers,
-            Some(_) => Self::Handler,
-            None => Self::Last,
+            _ if name.contains("://") => Self::Target,
+            _ => Self::Own,
         }
     }
 }

@@ -26,8 +26,10 @@ const UNREACHABLE_AFTER_US: u64 = 3_000_000;
 pub(super) struct Flow {
     /// The flow's key in the directory.
     pub(super) name: String,
-    waiting_gauge: Gauge,
-    in_flight_gauge: Gauge,
+    /// The gauges of waiting and in-flight runs. A pattern and its flows have none, because labels must be bounded.
+    gauges: Option<[Gauge; 2]>,
+    /// Only for a flow that has its limits from a pattern.
+    pub(super) turn: Option<Turn>,
     /// The flow's limits, or `None` while it is paused.
     pub(super) pace: Option<Pace>,
     /// The slots of each answer, oldest first. Other nodes have those in between.
@@ -47,6 +49,20 @@ pub(super) struct Flow {
     slot_holders_by_queue: BTreeMap<Target, usize>,
     /// Which of the queues under this limit gets the next permit.
     round_robin_index: usize,
+}
+
+/// The time for which a flow under a pattern is active (`flows/patterns.rs`).
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Turn {
+    /// Whether the limiter has responded in this turn, and if so, whether it has granted any slot.
+    was_granted: Option<bool>,
+    pub(super) do_others_wait: bool,
+}
+
+impl Turn {
+    fn is_over(self) -> bool {
+        self.do_others_wait && self.was_granted.is_some()
+    }
 }
 
 /// The state of this node's requests to the cluster's limiter for one flow. The default has sent none, and may send one
@@ -138,7 +154,7 @@ impl Flow {
     ///
     /// The node starts without slots (permissions to start one run each). It has to request them from the cluster's
     /// limiter.
-    pub(super) fn new(name: &str, pace: Option<Pace>, metrics: &Metrics) -> Self {
+    pub(super) fn new(name: &str, pace: Option<Pace>, metrics: Option<&Metrics>) -> Self {
         // A run may have to pass several flows' limits in turn, such as its handler's and then its host's. The name
         // tells which kind of flow this is, and so at which stage its limit applies.
         let stage = Stage::of(name);
@@ -148,8 +164,8 @@ impl Flow {
             pace,
             stage,
 
-            waiting_gauge: metrics.flow_waiting.of(name),
-            in_flight_gauge: metrics.flow_in_flight.of(name),
+            gauges: metrics.map(|metrics| [metrics.flow_waiting.of(name), metrics.flow_in_flight.of(name)]),
+            turn: None,
 
             granted_slots: VecDeque::new(),
             self_grants: SelfGrants::default(),
@@ -193,7 +209,18 @@ impl Flow {
     ) {
         self.update_gauges(queues);
 
-        let demand = self.collect_demand(limit_key, queues);
+        let mut demand = self.collect_demand(limit_key, queues);
+        if let Some(turn) = self.turn {
+            // Hundreds of these flows may be at their limit, and must not keep asking in vain.
+            let concurrency = self.pace.and_then(|pace| pace.concurrency).unwrap_or(u32::MAX) as usize;
+            let obtainable = if turn.is_over() {
+                0
+            } else {
+                concurrency.saturating_sub(demand.occupied_slots)
+            };
+            demand.waiting_runs = demand.waiting_runs.min(obtainable);
+        }
+
         let slot_count = self.take_and_request_slots(limit_key, &demand, limiter, iteration);
         let slots_by_queue = share(slot_count, &demand.waiting_runs_by_queue, &mut self.round_robin_index);
         self.let_runs_pass(limit_key, queues, slots_by_queue);
@@ -281,10 +308,33 @@ impl Flow {
     }
 
     fn update_gauges(&self, queues: &[&mut LimitedQueue]) {
-        self.waiting_gauge
-            .set(queues.iter().map(|queue| queue.load.wanting).sum::<usize>());
-        self.in_flight_gauge
-            .set(queues.iter().map(|queue| queue.load.held).sum::<usize>());
+        if let Some([waiting, in_flight]) = &self.gauges {
+            waiting.set(queues.iter().map(|queue| queue.load.wanting).sum::<usize>());
+            in_flight.set(queues.iter().map(|queue| queue.load.held).sum::<usize>());
+        }
+    }
+
+    /// Whether a flow under a pattern uses one of its host's places. One that only waits for its jobs does not.
+    pub(super) fn takes_place(&self, load: TargetLoad) -> bool {
+        self.is_busy(load) || self.running_jobs == 0
+    }
+
+    fn is_busy(&self, load: TargetLoad) -> bool {
+        let has_cleared_runs = self.slot_holders_by_queue.values().any(|cleared| *cleared > 0);
+        load.held > 0 || has_cleared_runs || !self.granted_slots.is_empty() || self.requests.is_in_flight
+    }
+
+    /// Whether a flow under a pattern can be dropped from memory, because it holds nothing and asks for nothing.
+    pub(super) fn may_end_turn(&self, load: TargetLoad) -> bool {
+        let has_concurrency = self.pace.is_some_and(|pace| pace.concurrency.is_some());
+        let owes_report = has_concurrency && self.requests.slots_known_to_limiter > 0;
+        let wants_slots = load.wanting > 0 && !self.turn.is_some_and(Turn::is_over);
+        !self.is_busy(load) && self.running_jobs == 0 && !owes_report && !wants_slots
+    }
+
+    /// When the flow may ask again, if it has got no slot in its turn.
+    pub(super) fn refused_until_us(&self) -> Option<u64> {
+        (self.turn?.was_granted == Some(false)).then_some(self.requests.next_periodic_us)
     }
 
     /// The queue's runs that may start count as in flight from now on, and no longer as cleared.
@@ -408,6 +458,7 @@ impl Flow {
     pub(super) fn apply_limiter_response(&mut self, grant: Option<Grant>, now_us: u64) {
         let Some(grant) = grant else {
             self.requests.note_failure(now_us);
+            self.note_response_in_turn(false);
             return;
         };
 
@@ -416,7 +467,16 @@ impl Flow {
         self.upcoming_runs.note_round_trip(round_trip_us);
 
         self.requests.note_grant(grant, now_us);
+        self.note_response_in_turn(grant.count > 0);
         self.add_granted_slots(grant, now_us);
+    }
+
+    fn note_response_in_turn(&mut self, is_granted: bool) {
+        if let Some(turn) = &mut self.turn
+            && self.requests.last.wanted_slots > 0
+        {
+            *turn.was_granted.get_or_insert(false) |= is_granted;
+        }
     }
 
     /// Stores the evenly spaced slots of a `grant` that has arrived at `now_us`. They take over from any slots that

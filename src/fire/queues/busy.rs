@@ -51,6 +51,13 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
 
     /// Whether a `concurrency` or the flow's own estimate replaces the adaptive limit of the flow's target.
     pub(crate) fn has_own_concurrency_limit(&self, flow: K) -> bool {
+        // The flows of a pattern must not flood their target together.
+        if self.is_matched(flow) {
+            return self
+                .limits_of(flow)
+                .skip(1)
+                .any(|limit| self.explicit.contains_key(&limit));
+        }
         if self.needs_permit(flow) && self.has_configured_concurrency(flow) {
             return true;
         }

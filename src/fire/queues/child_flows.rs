@@ -41,10 +41,19 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
 
     /// The limited flows that an item of `flow` must pass, in their order.
     pub(crate) fn limits_of(&self, flow: K) -> impl Iterator<Item = K> {
-        let parents = self.followers.get(&flow).into_iter();
-        let others = parents.flat_map(|parents| [parents.timers, parents.host]);
-        let all = std::iter::once(flow).chain(others.filter(move |other| *other != flow));
-        all.filter(|limit| self.limited.contains(limit))
+        let is_matched = self.is_matched(flow);
+        let parents = self.followers.get(&flow);
+        let timers = parents.map(|parents| parents.timers).filter(|timers| *timers != flow);
+        let host = match parents {
+            Some(parents) => Some(parents.host),
+            None if is_matched => Some(self.by_flow[&flow].owner.host),
+            None => None,
+        };
+
+        let own = (is_matched || self.limited.contains(&flow)).then_some(flow);
+        let inherited = timers.into_iter().chain(host);
+        own.into_iter()
+            .chain(inherited.filter(|limit| self.limited.contains(limit)))
     }
 
     /// The child flows to which any limit applies.
@@ -53,9 +62,10 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         child_flows.filter(|flow| self.limits_of(*flow).next().is_some())
     }
 
-    /// All flows whose items need a flow permit.
+    /// The flows whose items need a flow permit, except those that have only a pattern's limits of their own.
     pub(crate) fn needing_permits(&self) -> impl Iterator<Item = K> {
-        let others = self.limited_child_flows().filter(|flow| !self.limited.contains(flow));
+        let is_other = |flow: &K| !self.limited.contains(flow) && !self.is_matched(*flow);
+        let others = self.limited_child_flows().filter(is_other);
         self.limited.iter().copied().chain(others)
     }
 }

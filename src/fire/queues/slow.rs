@@ -76,7 +76,7 @@ struct SlowPath<T> {
     hash: u64,
     in_flight: usize,
     aside: VecDeque<T>,
-    /// Another request would only wait for the target's adaptive limit, or take a scarce permit.
+    /// Another request would take a scarce permit.
     is_held: bool,
     /// Requests that may still take a scarce permit, for the path's last response.
     credit: u8,
@@ -336,9 +336,8 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
         });
     }
 
-    /// Ends a slow request. Its item holds a permit again until it is finished. `was_held` means that the request was
-    /// never sent, because it has waited too long for the target's adaptive limit.
-    pub(crate) fn end_slow(&mut self, flow: K, request: &SlowRequest, was_held: bool) {
+    /// Ends a slow request. Its item holds a permit again until it is finished.
+    pub(crate) fn end_slow(&mut self, flow: K, request: &SlowRequest) {
         self.change(flow, |queue| {
             let slow = &mut queue.slow;
             slow.in_flight -= 1;
@@ -346,12 +345,12 @@ impl<K: Copy + Ord + Hash, T> Queues<K, T> {
             slow.connections -= request.connections;
             if let Some(path) = request.path.and_then(|hash| slow.path_mut(hash)) {
                 path.in_flight -= 1;
-                path.is_held = was_held && path.in_flight > 0;
+                path.is_held = false;
             }
         });
     }
 
-    /// Notes a response on `path` to a request that `began` then. It has made room under the target's adaptive limit.
+    /// Notes a response on `path` to a request that `began` then.
     pub(crate) fn note_response_on(&mut self, flow: K, path: u64, began: Duration) {
         let Some(queue) = self.by_flow.get_mut(&flow) else {
             return;

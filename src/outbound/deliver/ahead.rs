@@ -27,6 +27,7 @@ use crate::deliver::failure::Failure;
 use crate::deliver::limiter::{InFlightLimits, RequestClass};
 use crate::deliver::link::{Link, Reservation};
 use crate::deliver::site::Site;
+use xcron_core::target::path_hash;
 use xcron_types::id::TaskId;
 
 /// The longest expected delay between a due time and the start of its attempt, on a node that is not busy.
@@ -180,7 +181,9 @@ impl Preconnector<'_> {
     /// known to tolerate, and the others just before the due time.
     async fn open_connections(&self, target: &TargetCheck) -> Result<(), Failure> {
         let wanted_count = self.expected.connections;
-        let concurrency_limits = self.endpoint.limits(RequestClass::ORDINARY);
+        let concurrency_limits = self
+            .endpoint
+            .limits(RequestClass::ORDINARY.on_path(path_hash(&self.expected.url)));
 
         let early_count = wanted_count.min(self.endpoint.tolerated_idle_connections());
         if early_count > 0 {

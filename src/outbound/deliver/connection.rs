@@ -32,6 +32,8 @@ use tokio::time::{Instant, Sleep, sleep};
 
 use crate::deliver::connector::Connector;
 use crate::deliver::failure::Failure;
+#[cfg(target_os = "linux")]
+use crate::deliver::full_window;
 use crate::deliver::response::{Decoder, Malformed};
 use crate::deliver::tunnel::Stream;
 use xcron_core::reason::NoAnswer;
@@ -120,11 +122,10 @@ impl Connection {
         self.reset_for_new_request(is_head_request, deadline);
 
         let mut exchange = Exchange::new(request);
-        let until_head_or_deadline = poll_fn(|context| self.poll_exchange(context, &mut exchange));
         // For a callback, the caller has just checked that this node may send. A yield before the first write could
         // outdate that check, for example if the node loses its Raft leadership. `unconstrained` keeps Tokio from
         // forcing such a yield.
-        unconstrained(until_head_or_deadline).await?;
+        unconstrained(self.exchange(&mut exchange)).await?;
 
         let Some(head) = exchange.response_head else {
             // The deadline came first.
@@ -132,6 +133,39 @@ impl Connection {
         };
         let (status_and_headers, ()) = head.into_parts();
         Ok(Some(Response::from_parts(status_and_headers, self)))
+    }
+
+    /// Waits for the response's head, or for the deadline.
+    async fn exchange(&mut self, exchange: &mut Exchange<'_>) -> Result<(), Failure> {
+        #[cfg(target_os = "linux")]
+        if exchange.unsent.iter().map(|part| part.len()).sum::<usize>() > full_window::LARGE_REQUEST_BYTES {
+            return Box::pin(self.exchange_large_request(exchange)).await;
+        }
+        poll_fn(|context| self.poll_exchange(context, exchange)).await
+    }
+
+    /// Like [`Self::exchange`], and keeps the kernel from giving up on a receiver that is alive but not reading.
+    #[cfg(target_os = "linux")]
+    async fn exchange_large_request(&mut self, exchange: &mut Exchange<'_>) -> Result<(), Failure> {
+        let mut was_adjusted = false;
+        loop {
+            let until_head_or_deadline = poll_fn(|context| self.poll_exchange(context, exchange));
+            if let Ok(result) = tokio::time::timeout(full_window::CHECK_INTERVAL, until_head_or_deadline).await {
+                if was_adjusted {
+                    drop(full_window::restore_timeout(self.tcp_stream()));
+                }
+                return result;
+            }
+            was_adjusted |= full_window::adjust_timeout(self.tcp_stream()).is_ok();
+        }
+    }
+
+    #[cfg(target_os = "linux")]
+    fn tcp_stream(&self) -> &tokio::net::TcpStream {
+        match self.io.inner() {
+            MaybeHttpsStream::Http(stream) => stream.inner(),
+            MaybeHttpsStream::Https(tls) => tls.inner().get_ref().0.inner().inner(),
+        }
     }
 
     /// Forgets the previous request and its response, and sets the timer to the new request's `deadline`.

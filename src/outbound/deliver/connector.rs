@@ -31,7 +31,7 @@ const KEEPALIVE: Duration = Duration::from_secs(3);
 const KEEPALIVE_PROBES: u32 = 3;
 /// The same limit for a request that the machine has not acknowledged, because no probes are sent meanwhile.
 #[cfg(target_os = "linux")]
-const UNACKNOWLEDGED: Duration = Duration::from_secs(12);
+pub(super) const UNACKNOWLEDGED: Duration = Duration::from_secs(12);
 
 #[derive(Clone, Debug)]
 pub(super) struct Connector {

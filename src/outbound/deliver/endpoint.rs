@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use http::StatusCode;
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
-use tokio::time::timeout;
 use xcron_core::target::Target;
 use xcron_runtime::clock::Clock;
 
@@ -159,9 +159,9 @@ impl Endpoint {
         self.state.lock().limiter.limits(request_class)
     }
 
-    /// The current limit on requests in flight to this target, assuming a 10 s timeout and one sending node.
-    pub(super) fn limit(&self) -> usize {
-        self.limits(RequestClass::ORDINARY).current
+    /// The highest limit on requests in flight that any path of this target has.
+    pub(super) fn limit(&self) -> u64 {
+        self.state.lock().limiter.highest_limit()
     }
 
     /// Counts the attempts that are waiting because of this target's adaptive concurrency limit, and adds them to
@@ -257,23 +257,54 @@ impl Endpoint {
         request_class: RequestClass,
         needs_new_connection: bool,
     ) -> RequestSlot {
-        let (slot_sender, mut slot_receiver) = oneshot::channel();
-        self.state.lock().enqueue(Waiter {
-            flow,
-            request_class,
-            needs_new_connection,
-            slot_sender,
-        });
+        let (slot_sender, slot_receiver) = oneshot::channel();
+        {
+            let mut state = self.state.lock();
+            state.enqueue(Waiter {
+                flow,
+                request_class,
+                needs_new_connection,
+                slot_sender,
+            });
+            if !std::mem::replace(&mut state.is_served_periodically, true) {
+                tokio::spawn(self.clone().serve_periodically());
+            }
+            self.serve_waiters(state);
+        }
 
+        // The channel cannot be closed: the queue keeps our sender for as long as we are waiting.
+        slot_receiver.await.expect("only a waiter that has left is dropped")
+    }
+
+    /// Serves the queue until it is empty, so that trial connections and probes start even if no request ends.
+    async fn serve_periodically(self: Arc<Self>) {
         loop {
-            // The queue is normally served when a request ends. Also serve it once per `TRIAL_INTERVAL`, so that a
-            // waiter can be sent to test for spare capacity even if no request ends.
-            self.serve_waiters(self.state.lock());
-            if let Ok(slot) = timeout(TRIAL_INTERVAL, &mut slot_receiver).await {
-                // The channel cannot be closed: the queue keeps our sender for as long as we are waiting.
-                return slot.expect("only a waiter that has left is dropped");
+            tokio::time::sleep(TRIAL_INTERVAL).await;
+            let mut state = self.state.lock();
+            state.waiting.retain(|waiter| !waiter.slot_sender.is_closed());
+            if state.waiting.is_empty() {
+                state.is_served_periodically = false;
+                return;
+            }
+
+            let probe = self.dequeue_probe(&mut state);
+            self.serve_waiters(state);
+            if let Some((waiter, slot)) = probe {
+                drop(waiter.slot_sender.send(slot));
             }
         }
+    }
+
+    /// Admits the newest run beyond its path's limit, if the requests there have been silent for long enough.
+    fn dequeue_probe(self: &Arc<Self>, state: &mut State) -> Option<(Waiter, RequestSlot)> {
+        let now = self.clock.monotonic();
+        let classes = state.waiting.iter().map(|waiter| waiter.request_class).enumerate();
+        let (index, request_class) = classes
+            .filter(|(_, class)| !state.limiter.has_room(*class) && state.limiter.may_probe(*class, now))
+            .max_by_key(|(_, class)| class.due_ms)?;
+
+        let waiter = state.waiting.remove(index)?;
+        Some((waiter, RequestSlot::Connect(self.admit(state, request_class, now))))
     }
 
     /// Wakes each queued attempt that can proceed now, and gives it its slot. Releases the lock on `state`.
@@ -404,10 +435,15 @@ impl Endpoint {
     ///
     /// `permit` is dropped only when this function returns. That admits the next attempt, which then finds the
     /// connection in the pool.
-    pub(super) fn release_after_response(&self, mut link: Link, mut permit: Permit) {
-        permit.outcome = Outcome::Response {
+    pub(super) fn release_after_response(&self, mut link: Link, mut permit: Permit, status: StatusCode) {
+        permit.outcome = match status.as_u16() {
+            // Cloudflare has a status of its own for an origin's timeout.
+            504 | 524 => Outcome::Timeout,
+            429 | 502 | 503 | 520..=530 => Outcome::Unknown,
             // A connection that has waited in the pool is not new, even if this was its first request.
-            is_new_connection: !link.was_idle(),
+            _ => Outcome::Response {
+                is_new_connection: !link.was_idle(),
+            },
         };
         let now = self.clock.monotonic();
         let can_stay_open = link.may_be_pooled() && link.connection.is_usable();

@@ -1,57 +1,35 @@
-//! The adaptive limit on requests in flight to one target (doc/design/delivery.md#connections-to-receivers). Pure; all times are monotonic.
+//! The adaptive limit on requests in flight to one target (doc/design/delivery.md#connections-to-receivers). Pure; all
+//! times are monotonic.
 //!
 //! A request is admitted, then connected, then finished. Admission needs room under two bounds:
 //!
-//! - `load_limit` bounds the *load*, the summed weight of the requests in flight, so that none times out in the
-//!   target's queue. Response times and timeouts adjust it after each round.
-//! - `slow_start_limit`, the design's *ramp*, is twice the requests that the target was seen to take at once. This
-//!   protects a small server before any round has ended.
+//! - The limit of the request's path settles where the receiver's throughput stops rising (`limiter/path_limit.rs`).
+//! - `slow_start_limit` is twice the requests that the target was seen to take at once. This protects a small server's
+//!   listen queue before any response has come.
 //!
-//! For example, nginx takes every connection, so slow start soon stops mattering. If the workers behind it finish 16
-//! requests a second, the load limit goes from 32 requests to 40, which they finish in a quarter of a 10 s timeout.
-//!
-//! *Timeout* here means the one that a task or the node states, and otherwise 10 s. The default of five minutes is for
-//! slow handlers, and is no reason to build a queue of minutes.
-//!
-//! Each path may exceed both bounds up to an equal share of them, so that requests which hang on one path block no
-//! other.
+//! For example, nginx takes every connection, so slow start soon stops mattering. If four workers stand behind it, the
+//! path's limit moves between six and eight.
 
 use std::time::Duration;
 
+use crate::deliver::limiter::path_limit::{PathLimit, Place};
 use crate::deliver::limiter::paths::Paths;
-use crate::deliver::limiter::round::{Round, RoundSummary};
 
+mod path_limit;
 mod paths;
 mod round;
 
 /// The initial and lowest slow-start limit on requests in flight. Fits the shortest listen queue in common
 /// use, which holds five connections.
 const SLOW_START_MIN: u64 = 4;
-/// The weight with which a request counts against the target's load limit, given a 10 s timeout and one sending node.
-/// See [`RequestClass::new`].
-const UNIT: u64 = 1_024;
-const INITIAL_LOAD_LIMIT: u64 = 32 * UNIT;
-/// Number of priority requests that may exceed the load limit, so that a hanging flow does not block the target's other
-/// flows.
+/// Number of priority requests that may exceed a path's limit, so that a quiet flow does not wait for the slow handlers
+/// of another flow's burst.
 const RESERVE: u64 = 2;
-/// A request's whole timeout, in the unit that the limiter uses for response times. They are counted in thousandths of
-/// the timeout, so that tasks with different timeouts can be compared.
-const WHOLE_TIMEOUT: u64 = 1_000;
-const FOUR_FIFTHS_OF_TIMEOUT: u64 = WHOLE_TIMEOUT * 4 / 5;
-const HALF_OF_TIMEOUT: u64 = WHOLE_TIMEOUT / 2;
-const THIRD_OF_TIMEOUT: u64 = WHOLE_TIMEOUT / 3;
-const QUARTER_OF_TIMEOUT: u64 = WHOLE_TIMEOUT / 4;
 /// Longest exchange that can count as served without queueing. A slower one probably waited behind other senders, even
 /// if it is the fastest that this node has seen.
 const PROMPT_MAX: Duration = Duration::from_secs(1);
-/// How many slow responses in a row it takes to infer a queue. Fewer may just be slow requests, such as an export.
-const QUEUE_SAMPLES_MIN: u64 = 3;
 /// How many requests at the start of a burst are assumed to meet no queue at the target.
 const BURST_START_REQUESTS: u64 = 2;
-/// After this long without a request, a load limit that was cut returns to its initial value.
-const LOAD_LIMIT_RECOVERY_TIME: Duration = Duration::from_secs(10);
-/// About the most requests that a node sends in a second. Further connections would only wait for its CPU.
-const NODE_REQUESTS_PER_SECOND: u64 = 10_000;
 /// The pause before each trial connection, which is empty and tests whether the target has a free worker.
 pub(super) const TRIAL_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -68,33 +46,37 @@ pub enum Precedence {
     Exempt,
 }
 
-/// The weight and priority of one request under its target's adaptive concurrency limit.
+/// The properties of a request that its target's adaptive limit considers.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct RequestClass {
+    /// The timeout that the task or the node states, and otherwise 10 s. The default of five minutes is for slow
+    /// handlers, and is no reason to risk a queue of minutes.
     pub(super) timeout: Duration,
-    weight: u64,
+    /// About how many nodes share the receiver, at least 1.
+    nodes: u64,
     pub(super) precedence: Precedence,
     /// The hash of the URL's path.
     pub(super) path: u64,
+    /// When the request's run was due, in milliseconds since the Unix epoch.
+    pub(super) due_ms: u64,
 }
 
 impl RequestClass {
     pub(super) const ORDINARY: Self = Self {
         timeout: Duration::from_secs(10),
-        weight: UNIT,
+        nodes: 1,
         precedence: Precedence::Normal,
         path: 0,
+        due_ms: 0,
     };
 
-    /// Computes a request's weight under the target's concurrency limit. A timeout above 10 s tolerates a
-    /// longer queue, so it lowers the weight. The weight is multiplied by the number of sending `nodes`, so that a
-    /// whole cluster starts no more requests at first than a single node would.
     pub(super) fn new(timeout: Duration, nodes: usize, precedence: Precedence) -> Self {
         Self {
             timeout,
-            weight: (UNIT * nodes.max(1) as u64 * 10).div_ceil(timeout.as_secs().max(10)),
+            nodes: nodes.max(1) as u64,
             precedence,
             path: 0,
+            due_ms: 0,
         }
     }
 
@@ -102,9 +84,8 @@ impl RequestClass {
         Self { path, ..self }
     }
 
-    fn permille_of_timeout(self, time: Duration) -> u64 {
-        let share = time.as_micros() * u128::from(WHOLE_TIMEOUT) / self.timeout.as_micros().max(1);
-        u32::try_from(share).unwrap_or(u32::MAX).into()
+    pub(super) fn due_at(self, due_ms: u64) -> Self {
+        Self { due_ms, ..self }
     }
 }
 
@@ -122,7 +103,8 @@ pub(super) struct InFlightLimits {
 pub(super) struct Ticket {
     request_class: RequestClass,
     pub(super) admitted_at: Duration,
-    load_at_admission: u64,
+    /// The index of the request's limit in [`Paths`], and its place there. `None` for an exempt request.
+    place: Option<(usize, Place)>,
     finished_count_at_admission: u64,
     /// Whether this is one of the first two requests after an idle period, which cannot queue behind this node's other
     /// requests.
@@ -136,10 +118,11 @@ pub(super) enum Outcome {
     Response {
         is_new_connection: bool,
     },
+    /// This node or a gateway has given up waiting for the response.
     Timeout,
     /// The connection attempt got no reply, because a packet was lost or the listen queue was full.
     Dropped,
-    /// Any other end, which says nothing about the target's load.
+    /// Any other end, such as a proxy's quick refusal, which says nothing about the handler's time.
     Unknown,
 }
 
@@ -147,20 +130,7 @@ pub(super) enum Outcome {
 pub(super) struct Limiter {
     slow_start_limit: u64,
     in_flight: u64,
-    load_limit: u64,
-    /// The summed weight of the requests in flight.
-    load: u64,
     paths: Paths,
-    round: Round,
-    /// The target's response time when requests do not queue there, in thousandths of the timeout.
-    baseline_time: u64,
-    /// Whether requests have queued at the target since this limiter was last idle. If so, `load_limit` follows the
-    /// target's throughput.
-    is_target_queueing: bool,
-    /// The number of responses sampled in the latest rounds, as long as each of those rounds looked like a queue.
-    consecutive_delayed_responses: u64,
-    last_finished_at: Duration,
-    previous_round: RoundSummary,
     /// How many requests have ever got a connection, and how many of those have finished.
     connected_count: u64,
     finished_count: u64,
@@ -174,36 +144,26 @@ impl Limiter {
     pub(super) fn new() -> Self {
         Self {
             slow_start_limit: SLOW_START_MIN,
-            load_limit: INITIAL_LOAD_LIMIT,
             ..Self::default()
         }
     }
 
-    /// Converts the limits into numbers of requests of this class.
     pub(super) fn limits(&self, request_class: RequestClass) -> InFlightLimits {
-        let requests_max = self.load_limit.div_ceil(request_class.weight);
+        let unused = PathLimit::default();
+        let path = self.paths.get(request_class.path).unwrap_or(&unused);
+        let requests_max = path.limit(request_class.nodes);
+
+        let count = |requests: u64| usize::try_from(requests).unwrap_or(usize::MAX);
         InFlightLimits {
-            current: usize::try_from(requests_max.min(self.slow_start_limit)).unwrap_or(usize::MAX),
-            after_slow_start: usize::try_from(requests_max).unwrap_or(usize::MAX),
-            worthwhile: usize::try_from(requests_max.min(self.worthwhile_requests(request_class))).unwrap_or(0),
+            current: count(requests_max.min(self.slow_start_limit)),
+            after_slow_start: count(requests_max),
+            worthwhile: count(requests_max.min(path.sendable())),
         }
     }
 
-    /// Estimates up to how many requests in flight raise the throughput. The load limit does not tell, because it
-    /// allows a queue of seconds, for which a small server's proxy has too few connections.
-    fn worthwhile_requests(&self, request_class: RequestClass) -> u64 {
-        let round = &self.previous_round;
-        let unqueued_time = self.baseline_time.min(round.quickest_response);
-        let timeout_ms = u64::try_from(request_class.timeout.as_millis()).unwrap_or(0);
-        let sendable = NODE_REQUESTS_PER_SECOND * (unqueued_time * timeout_ms / WHOLE_TIMEOUT) / 1_000;
-
-        let has_queued = 4 * round.quickest_response > 5 * self.baseline_time;
-        if !has_queued {
-            return sendable;
-        }
-        // Half as much again as the target handles at once keeps it busy, and discovers any spare capacity.
-        let handled_at_once = round.load_finishable_within(unqueued_time) / request_class.weight;
-        sendable.min(handled_at_once * 3 / 2)
+    /// The highest limit of any path.
+    pub(super) fn highest_limit(&self) -> u64 {
+        self.paths.highest_limit().min(self.slow_start_limit)
     }
 
     /// Returns whether the limits let a request of this class start now.
@@ -214,73 +174,74 @@ impl Limiter {
     /// Returns whether the request may start while leaving capacity for `others` similar requests.
     pub(super) fn has_room_after_reserving(&self, request_class: RequestClass, others: u64) -> bool {
         request_class.precedence == Precedence::Exempt
-            || self.in_flight + others < self.slow_start_limit && self.fits_load_limit(request_class, others)
-            || self
-                .paths
-                .is_within_share(request_class, others, self.slow_start_limit, self.load_limit)
+            || self.fits_slow_start(request_class, others) && self.fits_path_limit(request_class, others)
     }
 
-    fn fits_load_limit(&self, request_class: RequestClass, others: u64) -> bool {
+    /// Whether a request may exceed its path's limit, to find out whether the silent requests there are hanging. It
+    /// should carry the newest run, because runs that hang tend to be due together.
+    pub(super) fn may_probe(&self, request_class: RequestClass, now: Duration) -> bool {
+        self.is_probe_due(request_class, now) && self.fits_slow_start(request_class, 0)
+    }
+
+    fn is_probe_due(&self, request_class: RequestClass, now: Duration) -> bool {
+        let path = self.paths.get(request_class.path);
+        path.is_some_and(|path| path.is_probe_due(request_class.due_ms, now))
+    }
+
+    /// Each path may exceed the slow-start limit up to an equal share of it, so that requests which hang on one path
+    /// block no other.
+    fn fits_slow_start(&self, request_class: RequestClass, others: u64) -> bool {
+        if self.in_flight + others < self.slow_start_limit {
+            return true;
+        }
+
+        let own = self.paths.get(request_class.path).map_or(0, PathLimit::in_flight);
+        let paths = self.paths.count_busy() + u64::from(own == 0);
+        (own + others + 1) * paths <= self.slow_start_limit
+    }
+
+    fn fits_path_limit(&self, request_class: RequestClass, others: u64) -> bool {
         let reserve = RESERVE * u64::from(request_class.precedence == Precedence::Priority);
-        self.load + others * request_class.weight < self.load_limit + reserve * request_class.weight
+        let unused = PathLimit::default();
+        let path = self.paths.get(request_class.path).unwrap_or(&unused);
+        path.load() + others < path.limit(request_class.nodes) + reserve
     }
 
     /// Counts a request as in flight, unless it is exempt from the limits. The caller must have checked
-    /// [`Self::has_room`].
-    ///
-    /// The caller must pass the returned ticket to [`Self::finish`]. The ticket records the current load, against which
-    /// the response time is judged.
+    /// [`Self::has_room`] or [`Self::may_probe`], and must pass the returned ticket to [`Self::finish`].
     pub(super) fn admit(&mut self, request_class: RequestClass, now: Duration) -> Ticket {
         if self.in_flight == 0 {
             self.reset_after_idle_period(now);
         }
 
+        let mut place = None;
         if request_class.precedence != Precedence::Exempt {
             self.in_flight += 1;
             self.admitted_since_idle += 1;
-            self.load += request_class.weight;
-            self.paths.add(request_class);
-            // The next adjustment of the limit needs the highest load of this measurement round.
-            self.round.peak_load = self.round.peak_load.max(self.load);
+            let index = self.paths.index_for(request_class.path, now);
+            place = Some((
+                index,
+                self.paths
+                    .at(index)
+                    .admit(request_class.nodes, request_class.due_ms, now),
+            ));
         }
 
         Ticket {
             request_class,
             admitted_at: now,
-            load_at_admission: self.load,
+            place,
             finished_count_at_admission: self.finished_count,
-            // The first requests after an idle period show how fast the target is without a queue.
             is_at_burst_start: self.admitted_since_idle <= BURST_START_REQUESTS,
             // Set by `mark_connected`, once the request has a connection.
             connection_order: None,
         }
     }
 
-    /// Resets the measurements, and any outdated limits, for the first request after an idle period.
     fn reset_after_idle_period(&mut self, now: Duration) {
-        self.reset_outdated_limits(now);
-
-        self.is_target_queueing = false;
-        self.consecutive_delayed_responses = 0;
         self.admitted_since_idle = 0;
         self.quickest_on_new_connection = Duration::MAX;
         self.next_trial = self.next_trial.max(now + TRIAL_INTERVAL);
-        self.begin_round(now);
-    }
-
-    /// Returns the limits to their initial values where the last burst is a poor guide for the next one.
-    fn reset_outdated_limits(&mut self, now: Duration) {
-        // Undo increases if the target was saturated. This node may have had it to itself at the end of the last
-        // burst, but must now share it with the other nodes again.
-        if self.is_target_queueing {
-            self.load_limit = self.load_limit.min(INITIAL_LOAD_LIMIT);
-            self.slow_start_limit = SLOW_START_MIN;
-        }
-
-        // Undo decreases once the target has had time to recover.
-        if now >= self.last_finished_at + LOAD_LIMIT_RECOVERY_TIME {
-            self.load_limit = self.load_limit.max(INITIAL_LOAD_LIMIT);
-        }
     }
 
     /// Records that a request has a connection. Only a TLS handshake raises the slow-start limit, because the kernel
@@ -308,7 +269,8 @@ impl Limiter {
     /// A trial connection is empty, so a server closes it as soon as a worker accepts it. Without TLS, this is the
     /// only way to detect free workers before the first response.
     pub(super) fn begin_trial(&mut self, request_class: RequestClass, now: Duration) -> Option<u64> {
-        if now < self.next_trial || !self.fits_load_limit(request_class, 0) {
+        let fits_path = self.fits_path_limit(request_class, 0) || self.is_probe_due(request_class, now);
+        if now < self.next_trial || !fits_path || self.fits_slow_start(request_class, 0) {
             return None;
         }
 
@@ -334,73 +296,26 @@ impl Limiter {
         }
 
         // A request that is exempt from the limits was never counted as in flight.
-        if ticket.request_class.precedence == Precedence::Exempt {
-            return;
-        }
-        self.last_finished_at = now;
+        let Some((index, place)) = ticket.place else { return };
         self.in_flight -= 1;
-        self.load -= ticket.request_class.weight;
-        self.paths.remove(ticket.request_class);
 
+        let path = self.paths.at(index);
+        let RequestClass { nodes, timeout, .. } = ticket.request_class;
         match outcome {
-            Outcome::Response { is_new_connection } => self.record_response(ticket, is_new_connection, now),
-            Outcome::Timeout => self.record_timeout(ticket, now),
+            Outcome::Response { is_new_connection } => {
+                path.note_response(place, nodes, timeout, now);
+                if is_new_connection {
+                    self.adjust_slow_start_limit(ticket, now.saturating_sub(ticket.admitted_at));
+                }
+            }
+            Outcome::Timeout => path.note_timeout(place, nodes, now),
             // The TCP handshake got no reply, so the target's listen queue may be full. The slow-start limit protects
             // that queue, by capping the number of requests in flight.
-            Outcome::Dropped => self.lower_slow_start_limit(),
-            // Any other end, such as a refused connection, says nothing about the target's load.
-            Outcome::Unknown => {}
-        }
-    }
-
-    /// Counts a response in the current round of measurements, and adjusts the limits to how long it took.
-    fn record_response(&mut self, ticket: Ticket, is_new_connection: bool, now: Duration) {
-        let took = now.saturating_sub(ticket.admitted_at);
-        let relative_time = ticket.request_class.permille_of_timeout(took);
-        self.round.answered_load += ticket.request_class.weight;
-
-        // The first requests of a burst meet no queue, so later response times are compared with theirs.
-        if ticket.is_at_burst_start {
-            self.baseline_time = relative_time;
-        }
-        if is_new_connection {
-            self.adjust_slow_start_limit(ticket, took);
-        }
-        self.record_response_time(ticket, relative_time, now);
-    }
-
-    /// Counts a timeout in the current round of measurements. The time waited serves as the request's response time.
-    fn record_timeout(&mut self, ticket: Ticket, now: Duration) {
-        let waited = now.saturating_sub(ticket.admitted_at);
-        let relative_time = ticket.request_class.permille_of_timeout(waited);
-        self.round.timed_out_load += ticket.request_class.weight;
-        self.record_response_time(ticket, relative_time, now);
-    }
-
-    /// Adds a request's response time, in thousandths of its timeout, to the current round of measurements. If that
-    /// completes the round, adjusts the load limit and starts the next round.
-    fn record_response_time(&mut self, ticket: Ticket, response_permille: u64, now: Duration) {
-        self.halve_load_if_queued_too_long(ticket, response_permille);
-        self.round
-            .sample_if_near_peak(ticket.load_at_admission, response_permille);
-
-        if self.round.is_over() {
-            self.adjust_load_limit(ticket.request_class, now);
-            self.begin_round(now);
-        }
-    }
-
-    /// Cuts the load limit at once if the target's queue has made a request take over half its timeout. The adjustment
-    /// at the end of the round would come too late.
-    fn halve_load_if_queued_too_long(&mut self, ticket: Ticket, response_permille: u64) {
-        // A queue keeps requests in order. One that was overtaken was slow for a reason of its own.
-        let has_finished_in_order = ticket
-            .connection_order
-            .is_some_and(|order| self.finished_count <= order);
-
-        if self.is_target_queueing && response_permille > HALF_OF_TIMEOUT && has_finished_in_order {
-            let one_request = ticket.request_class.weight;
-            self.load_limit = self.load_limit.min(ticket.load_at_admission / 2).max(one_request);
+            Outcome::Dropped => {
+                path.note_unmeasured(place, now);
+                self.lower_slow_start_limit();
+            }
+            Outcome::Unknown => path.note_unmeasured(place, now),
         }
     }
 
@@ -440,124 +355,9 @@ impl Limiter {
     fn lower_slow_start_limit(&mut self) {
         self.slow_start_limit = (self.slow_start_limit - 1).max(SLOW_START_MIN);
     }
-
-    /// Sets how much load may be in flight, from the round of measurements that has just ended. `request_class` belongs
-    /// to the round's last request.
-    fn adjust_load_limit(&mut self, request_class: RequestClass, now: Duration) {
-        let Some(round) = self.round.summarise(request_class, now) else {
-            return;
-        };
-
-        self.detect_queue_at_target(&round);
-        self.lower_baseline_if_faster(&round);
-        self.previous_round = round;
-
-        // Always leave room for one request.
-        self.load_limit = self
-            .next_load_limit(&round, request_class.weight)
-            .max(request_class.weight);
-    }
-
-    /// Updates `is_target_queueing` from the latest `round` of measurements. A queue shows as responses that take
-    /// longer than `baseline_time`, the target's estimated response time without a queue.
-    fn detect_queue_at_target(&mut self, round: &RoundSummary) {
-        // If the target's handler is slow by itself, sending less would not help. Its time becomes the new baseline.
-        if round.shows_slow_handler(&self.previous_round) {
-            self.baseline_time = round.typical_response_time();
-            self.is_target_queueing = false;
-        }
-
-        // Only several delayed responses in a row are evidence of a queue. After a change of baseline above, the round
-        // is judged against the new one.
-        if round.delayed_every_request(self.baseline_time) {
-            self.consecutive_delayed_responses += round.samples;
-        } else {
-            self.consecutive_delayed_responses = 0;
-        }
-        // There is no `else`: the flag outlasts the delays. Only a slow handler or an idle period clears it.
-        if self.consecutive_delayed_responses >= QUEUE_SAMPLES_MIN {
-            self.is_target_queueing = true;
-        }
-    }
-
-    /// Lowers the estimate of the target's response time without a queue, if `round` was faster than that.
-    fn lower_baseline_if_faster(&mut self, round: &RoundSummary) {
-        // The typical time is only inferred from the round's length. It cannot really be below the quickest response.
-        let typical_time = round.typical_response_time().max(round.quickest_response);
-        if typical_time < self.baseline_time {
-            self.baseline_time = typical_time;
-        }
-    }
-
-    /// Chooses the next load limit from the latest `round` of measurements, so that requests finish well within their
-    /// timeout.
-    ///
-    /// The load is the summed weight of the requests in flight, and `request_weight` is the weight of one. A request
-    /// with a long timeout weighs less.
-    fn next_load_limit(&self, round: &RoundSummary, request_weight: u64) -> u64 {
-        // Response times are in thousandths of the timeout. A queue delays every request, so judge it by the quickest.
-        let is_queue_too_long = self.is_target_queueing && round.quickest_response > THIRD_OF_TIMEOUT;
-        if is_queue_too_long {
-            return self.load_limit_to_shorten_queue(round);
-        }
-
-        if round.had_many_timeouts() {
-            return self.load_limit_after_timeouts(round);
-        }
-
-        // A round that used less than half of the limit has not tested it.
-        if 2 * round.peak_load < self.load_limit {
-            return self.load_limit;
-        }
-
-        self.load_limit_for_healthy_target(round, request_weight)
-    }
-
-    /// Chooses the next load limit for a target whose queue is too long. It is the lowest of the current limit, half
-    /// of the round's peak load, and the load that the target can finish in half a timeout.
-    fn load_limit_to_shorten_queue(&self, round: &RoundSummary) -> u64 {
-        let half_of_peak = round.peak_load / 2;
-        let finishable_load = round.load_finishable_within(HALF_OF_TIMEOUT);
-        self.load_limit.min(half_of_peak).min(finishable_load)
-    }
-
-    /// Chooses the next load limit after a round with many timeouts: at most half of the load that got a response.
-    fn load_limit_after_timeouts(&self, round: &RoundSummary) -> u64 {
-        // Timeouts need not come from overload, so they do not cut the limit below its initial value. The flow's
-        // circuit breaker deals with a target that is down.
-        let reduced_limit = (round.answered_load / 2).max(INITIAL_LOAD_LIMIT);
-        self.load_limit.min(reduced_limit)
-    }
-
-    /// Chooses the next load limit for a target that has kept up during `round`. The load is the summed weight of the
-    /// requests in flight, and `request_weight` is the weight of one.
-    ///
-    /// For example, a target with a short queue finishes 16 requests a second, and the timeout is 10 s. It is allowed
-    /// the 40 requests that it finishes in a quarter of the timeout. A target without a queue gets a larger fraction.
-    fn load_limit_for_healthy_target(&self, round: &RoundSummary, request_weight: u64) -> u64 {
-        // The target queues requests, but has kept up, so its queue is short. Allow at least 1/16 more than its
-        // recent load, to discover any spare capacity.
-        if self.is_target_queueing {
-            let recent_load = self.load_limit.min(round.peak_load);
-            let slightly_more = recent_load * 17 / 16;
-            return round.load_finishable_within(QUARTER_OF_TIMEOUT).max(slightly_more);
-        }
-
-        // The target has served many requests together almost as fast as a single one, so raise the limit boldly. Even
-        // if its throughput rises no further, requests will use only 80% of their timeout.
-        if round.was_fast_and_parallel(request_weight) {
-            return round.load_finishable_within(FOUR_FIFTHS_OF_TIMEOUT);
-        }
-
-        // Otherwise aim for a third of the timeout, but allow at least 50% more than the round's peak.
-        let increased_peak = round.peak_load * 3 / 2;
-        round.load_finishable_within(THIRD_OF_TIMEOUT).max(increased_peak)
-    }
-
-    fn begin_round(&mut self, now: Duration) {
-        self.round = Round::begin(now, self.load);
-    }
 }
 
+#[cfg(test)]
+mod model;
 #[cfg(test)]
 mod tests;

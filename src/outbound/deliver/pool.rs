@@ -124,7 +124,7 @@ impl Pool {
 /// Removes unused endpoints, except for those with the highest concurrency limits. Those limits took longest to learn,
 /// and should survive a flood of one-off calls.
 fn evict_unused(endpoints: &mut FastMap<EndpointKey, Arc<Endpoint>>) {
-    let mut limits: Vec<usize> = endpoints.values().map(|endpoint| endpoint.limit()).collect();
+    let mut limits: Vec<u64> = endpoints.values().map(|endpoint| endpoint.limit()).collect();
     limits.sort_unstable();
 
     if let Some(&cutoff) = limits.iter().nth_back(EVICTION_STEP / 2) {

@@ -265,10 +265,9 @@ impl Sender {
             None => None,
         };
 
-        // The request's weight is how much of the target's concurrency limit it uses. The weight grows with the number
-        // of `nodes` that send to the target, and shrinks with a long timeout.
-        let request_class =
-            RequestClass::new(usual_time, pacing.nodes, pacing.precedence).on_path(path_hash(&attempt.url));
+        let request_class = RequestClass::new(usual_time, pacing.nodes, pacing.precedence)
+            .on_path(path_hash(&attempt.url))
+            .due_at(attempt.due_ms);
         let mut sending = Sending {
             attempt,
             extras,
@@ -352,6 +351,10 @@ impl Sending<'_> {
             progress.record_queue_timeout();
             return Ok(None);
         };
+        // The target may close the connection while the claim is committed.
+        if self.extras.claim.is_some() && !(self.extras.make_claim().await && link.connection.is_usable()) {
+            return Ok(None);
+        }
         let keep_alive = link.may_be_pooled();
         let (head_and_body_start, body_rest) = self.serialise_request(site, headers, keep_alive)?;
 
@@ -391,6 +394,7 @@ impl Sending<'_> {
         progress.observations.transit = self.time_outside_handler(&response, sent_at);
         progress.observations.offered_batch = offered_batch(response.headers());
 
+        let status = response.status();
         let can_skip_body = response.body().is_end_stream() && !self.extras.reading.needs_body(&response);
         let result = if can_skip_body {
             let captured_body = None;
@@ -403,7 +407,7 @@ impl Sending<'_> {
             // A load balancer may tie a connection to one process. A new connection can reach a process that is free.
             link.connection.close();
         } else {
-            endpoint.release_after_response(link, permit);
+            endpoint.release_after_response(link, permit, status);
         }
         Ok(Some(result))
     }

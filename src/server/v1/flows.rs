@@ -16,8 +16,9 @@ use crate::{ApiState, Shared};
 use xcron_core::activity::{self, FLOW_RATE_SECS};
 use xcron_core::directory::resource::Resource;
 use xcron_core::directory::{Directory, Edit};
-use xcron_core::flow::{self, Pace, flow_key, looks_like_host, parts_of};
+use xcron_core::flow::{self, FlowLedger, Pace, flow_key, is_pattern, looks_like_host, parts_of};
 use xcron_core::form::side_effects;
+use xcron_core::release::FLOW_PATTERNS_SINCE;
 use xcron_core::target::bare_target;
 use xcron_types::flows::{
     Flow, FlowActivity, FlowLimits, FlowListQuery, FlowPause, FlowWriteQuery, PAUSE_DAYS_MAX, PauseFlow,
@@ -50,12 +51,21 @@ struct FlowName(String);
 
 impl PathParameter for FlowName {
     const DESCRIPTION: &str = "The `flow` of its tasks. For tasks without one, their target: scheme, host and port, with slashes \
-                               written as `%2F`.";
+                               written as `%2F`. The limits of a pattern, such as `customer-*`, apply to each flow that begins so.";
     const EXAMPLE: &str = "billing-api";
 
     fn parse(text: String) -> Result<Self, ApiError> {
         if !text.contains("://") {
-            TaskId::parse(&text).map_err(|error| ApiError::malformed(format!("the flow's name {error}")))?;
+            // A pattern is valid if the names that it matches are.
+            let example = text
+                .strip_suffix('*')
+                .map_or_else(|| text.clone(), |start| format!("{start}x"));
+            if example.contains('*') {
+                return Err(ApiError::malformed(
+                    "a pattern must have one `*`, at its end, as in customer-*",
+                ));
+            }
+            TaskId::parse(&example).map_err(|error| ApiError::malformed(format!("the flow's name {error}")))?;
             return Ok(Self(text));
         }
         bare_target(&text).map(Self).ok_or_else(|| {
@@ -172,6 +182,9 @@ async fn set_limits(
     limits: FlowLimits,
 ) -> WriteResult {
     let new = flow::FlowLimits::read(limits.clone(), 0)?;
+    if is_pattern(&call.name) && new.pace != Pace::default() {
+        check_pattern_limits(&call.api, new.pace)?;
+    }
     let stored = stored_limits(&call);
     if let Some(concurrency) = limits.concurrency
         && limits.concurrency != stored.concurrency
@@ -184,6 +197,24 @@ async fn set_limits(
     let Json(mut changed) = edit(call, queries, |key| new.put(key, 0)).await?;
     changed.notes = notes;
     Ok(WithExtension(Json(changed), Some(Change::of("limits", &limits))))
+}
+
+fn check_pattern_limits(api: &ApiState, pace: Pace) -> Result<(), ApiError> {
+    // A slower rate needs a stored time for each flow, or a failover would forget when it was last called.
+    if FlowLedger::needs_record(pace) {
+        return Err(must_be(
+            "rate",
+            "at least 6/m for a pattern; set a slower rate on each flow by its name",
+        )
+        .into());
+    }
+    if api.cluster.release() < FLOW_PATTERNS_SINCE {
+        return Err(ApiError::new(
+            Code::Unavailable,
+            "a node of the previous release would ignore a pattern's limits: finish the upgrade first",
+        ));
+    }
+    Ok(())
 }
 
 /// Assumes that all nodes have this node's limits.
@@ -223,6 +254,11 @@ async fn pause(
     QueryFirst(query): QueryFirst<FlowWriteQuery>,
     body: Option<Json<PauseFlow>>,
 ) -> Result<Json<Flow>, ApiError> {
+    if is_pattern(&name) {
+        return Err(ApiError::malformed(
+            "a pattern cannot be paused: pause one of its flows, or their target",
+        ));
+    }
     let PauseFlow { note, until } = body.map_or_default(|Json(body)| body);
     if note.as_ref().is_some_and(|note| note.chars().count() > NOTE_CHARS_MAX) {
         return Err(must_be("note", format!("at most {NOTE_CHARS_MAX} characters")).into());
@@ -354,6 +390,7 @@ fn public(directory: &Directory, key: &str, now_ms: u64) -> Flow {
     parts_of(key).1.clone_into(&mut flow.name);
     flow.rate = pace.rate.map(|rate| rate.to_string());
     flow.concurrency = pace.concurrency;
+    flow.pattern = directory.pattern_of(key).map(|pattern| parts_of(pattern).1.to_owned());
     flow.paused = directory.flow_pause(key, now_ms).map(|pause| FlowPause {
         at: Timestamp::from_millis(pause.at_ms),
         note: pause.note,

@@ -462,6 +462,7 @@ fn build_attempt(
     let extras = Extras {
         reading: rules_for_response(callback, fire_id, fire.trigger),
         report_to: job_report_address(api, callback, &id, fire),
+        claim: None,
     };
     let attempt = Attempt {
         url: callback.url.as_str().into(),

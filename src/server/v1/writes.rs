@@ -95,7 +95,8 @@ fn may_have_limits(api: &ApiState, id: &TaskId, flow: &str) -> bool {
     };
     // A task id's namespace is already validated, so the default is never used.
     let namespace = Namespace::parse(id.namespace()).unwrap_or_default();
-    cluster_settings.flows.contains_key(&flow_key(&namespace, flow))
+    let key = flow_key(&namespace, flow);
+    cluster_settings.flows.contains_key(&key) || cluster_settings.pattern_of(&key).is_some()
 }
 
 /// Returns notes about likely mistakes in a write: a schedule that is often misunderstood, or options without effect.

@@ -65,7 +65,7 @@ impl Outside {
         if trouble == Some(Trouble::NoConnection) {
             return no_response(NoAnswer::Refused, false);
         }
-        if !may_send() {
+        if !extras.make_claim().await || !may_send() {
             return Delivered::Withdrawn;
         }
 

@@ -1,6 +1,7 @@
 //! Notices slow requests, and takes them and the runs that wait behind them out of the way of others.
 //! `queues/slow.rs` has the rules.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crate::dispatch::batch::WaitingRun;
@@ -40,6 +41,14 @@ impl Dispatcher {
     /// Call this before any run starts.
     pub fn set_slow_limits(&self, limits: SlowLimits) {
         self.0.queues.lock().set_slow_limits(limits);
+    }
+
+    /// Completes once the requests that are in flight now have ended. Other runs go on as usual.
+    pub async fn outlast_current_requests(&self) {
+        self.0.is_told_to_stop.store(true, Ordering::SeqCst);
+        while self.0.calling[0].load(Ordering::SeqCst) > 0 {
+            tokio::time::sleep(QUIET_POLL_INTERVAL).await;
+        }
     }
 
     /// Completes once no slow request is in flight, and every attempt that this node has handed over has ended. Paths
@@ -123,9 +132,9 @@ impl Dispatcher {
         }
         self.start_allowed();
 
-        let (exchanged, learned) = attempting.await;
-        self.0.queues.lock().end_slow(flow, &request, learned.is_still_held);
-        (exchanged, learned)
+        let ended = attempting.await;
+        self.0.queues.lock().end_slow(flow, &request);
+        ended
     }
 
     /// Lets the run's window hand out the next due run of the same flow, which may be for another path.

@@ -91,6 +91,7 @@ impl BatchRequest {
             reading: response_rules,
             // This URL is only for a long job, whose receiver responds 202 and reports the outcome later.
             report_to: None,
+            claim: None,
         };
 
         Self {

@@ -73,6 +73,7 @@ pub(crate) struct JobCounts {
     flows: BTreeMap<FlowIndexKey, FlowJobs>,
     /// The groups whose jobs are counted.
     led_groups: BTreeMap<GroupId, Leadership>,
+    newly_led: BTreeSet<GroupId>,
 }
 
 impl JobCounts {
@@ -82,6 +83,7 @@ impl JobCounts {
             changed,
             flows: BTreeMap::new(),
             led_groups: BTreeMap::new(),
+            newly_led: BTreeSet::new(),
         }
     }
 
@@ -93,17 +95,35 @@ impl JobCounts {
         for flow in flows {
             // The store reports changed job counts under this key, so the map uses it too.
             let key = index_key(flow);
-            if let Some(jobs) = previous.remove(&key) {
-                self.flows.insert(key, jobs);
-                continue;
+            match previous.remove(&key) {
+                Some(jobs) => drop(self.flows.insert(key, jobs)),
+                None => self.add(flow),
             }
-
-            // The flow is new. Mark its count as stale in every Raft group, so that the next update computes it.
-            let by_group = BTreeMap::new();
-            self.flows.insert(key, FlowJobs { flow, by_group });
-            let uncounted = self.led_groups.keys().map(|group| (*group, key));
-            self.changed.stale.lock().extend(uncounted);
         }
+    }
+
+    /// Counts the jobs of one more flow, from the next update on.
+    pub(crate) fn add(&mut self, flow: Target) {
+        let key = index_key(flow);
+        let by_group = BTreeMap::new();
+        self.flows.insert(key, FlowJobs { flow, by_group });
+
+        let uncounted = self.led_groups.keys().map(|group| (*group, key));
+        self.changed.stale.lock().extend(uncounted);
+    }
+
+    pub(crate) fn remove(&mut self, flow: Target) {
+        self.flows.remove(&index_key(flow));
+    }
+
+    /// Takes the groups that this node has begun to lead since the last call.
+    pub(crate) fn take_newly_led(&mut self) -> BTreeSet<GroupId> {
+        std::mem::take(&mut self.newly_led)
+    }
+
+    /// Has [`Self::take_newly_led`] list every group that this node leads.
+    pub(crate) fn list_all_as_newly_led(&mut self) {
+        self.newly_led.extend(self.led_groups.keys());
     }
 
     /// Refreshes the cached numbers of running jobs, per flow and Raft group, that log entries or leadership changes
@@ -138,6 +158,7 @@ impl JobCounts {
             // The generation rises with each new leader, so this also notices a group that was lost and won back.
             let is_newly_led = previous.is_none_or(|previous| previous.generation != lead.generation);
             if is_newly_led {
+                self.newly_led.insert(group.id());
                 to_recount.extend(self.flows.keys().map(|flow_key| (group.id(), *flow_key)));
             }
         }

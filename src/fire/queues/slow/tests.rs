@@ -62,7 +62,7 @@ impl Node {
     fn end_hanging(&mut self) -> usize {
         let ended = std::mem::take(&mut self.hanging);
         for (flow, request) in &ended {
-            self.queues.end_slow(*flow, request, false);
+            self.queues.end_slow(*flow, request);
             self.queues.finish(*flow);
         }
         self.run(SHOP, HEALTHY, 0);

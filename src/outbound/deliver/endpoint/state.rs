@@ -20,6 +20,8 @@ const REUSE_DISABLED_MIN: Duration = Duration::from_secs(10);
 pub(super) struct State {
     pub(super) limiter: Limiter,
     pub(super) waiting: VecDeque<Waiter>,
+    /// Whether the background task runs that serves `waiting` at intervals.
+    pub(super) is_served_periodically: bool,
     /// Idle connections. The most recently used is taken first, so that surplus ones expire.
     pub(super) idle: Vec<Link>,
     /// Connections opened in advance. The oldest is taken first, because a single-threaded server is blocked on it.

@@ -1,57 +1,68 @@
-//! Counts a target's requests in flight by path, so that each path can have its share of the adaptive limit.
+//! The limits of one target's paths. Each path learns its own, because its handler has its own speed, and a proxy may
+//! send it to other workers.
 //!
-//! For example, 32 requests hang on `/export` and fill the limit. `/price` may still have 16. While both paths respond,
-//! the excess drains, and the two have 32 together.
+//! For example, eight requests hang on `/export` and fill its limit. `/price` still starts with eight, and grows.
 
-use std::collections::hash_map::Entry;
+use std::time::Duration;
 
-use crate::deliver::limiter::{RequestClass, SLOW_START_MIN};
-use xcron_runtime::fast_map::FastMap;
+use crate::deliver::limiter::path_limit::PathLimit;
 
-#[derive(Clone, Copy, Debug, Default)]
-struct InFlight {
-    requests: u64,
-    load: u64,
+/// Most paths with a limit of their own. Further paths share one, so a path for each task cannot multiply the load.
+const PATHS_MAX: usize = 8;
+/// After this long without a request, a path gives its place to a new one.
+const REPLACED_AFTER: Duration = Duration::from_mins(1);
+
+#[derive(Debug, Default)]
+pub(super) struct Paths {
+    /// The hash of the path that owns the limit at the same index.
+    hashes: Vec<u64>,
+    /// The limit at [`PATHS_MAX`] is the shared one.
+    limits: Vec<PathLimit>,
 }
 
-/// Has only the paths with a request in flight.
-#[derive(Debug, Default)]
-pub(super) struct Paths(FastMap<u64, InFlight>);
-
 impl Paths {
-    pub(super) fn add(&mut self, request: RequestClass) {
-        let in_flight = self.0.entry(request.path).or_default();
-        in_flight.requests += 1;
-        in_flight.load += request.weight;
+    fn position(&self, path: u64) -> Option<usize> {
+        self.hashes.iter().position(|hash| *hash == path)
     }
 
-    pub(super) fn remove(&mut self, request: RequestClass) {
-        let Entry::Occupied(mut entry) = self.0.entry(request.path) else {
-            return;
-        };
-
-        let in_flight = entry.get_mut();
-        in_flight.requests -= 1;
-        in_flight.load -= request.weight;
-        if in_flight.requests == 0 {
-            entry.remove();
-        }
+    /// The limit that applies to a path. `None` if no request has used it yet.
+    pub(super) fn get(&self, path: u64) -> Option<&PathLimit> {
+        self.limits.get(self.position(path).unwrap_or(PATHS_MAX))
     }
 
-    /// Whether `request` and `others` like it fit into their path's equal share of the limits. With more paths than the
-    /// limits allow requests, as when every task has a path of its own, there are no shares.
-    pub(super) fn is_within_share(&self, request: RequestClass, others: u64, requests_max: u64, load_max: u64) -> bool {
-        let own = self.0.get(&request.path).copied().unwrap_or_default();
-        let paths = self.0.len() as u64 + u64::from(own.requests == 0);
-        if paths == 1 {
-            return false;
+    pub(super) fn at(&mut self, index: usize) -> &mut PathLimit {
+        &mut self.limits[index]
+    }
+
+    /// Returns the index of the limit that applies to a path, which it creates if there is room.
+    pub(super) fn index_for(&mut self, path: u64, now: Duration) -> usize {
+        if let Some(index) = self.position(path) {
+            return index;
+        }
+        if self.hashes.len() < PATHS_MAX {
+            self.hashes.push(path);
+            self.limits.push(PathLimit::default());
+            return self.hashes.len() - 1;
         }
 
-        let requests = own.requests + others + 1;
-        let load = own.load + (others + 1) * request.weight;
-        // Even the lowest load limit leaves one request to each of a few paths.
-        let is_only_request = requests == 1 && paths <= SLOW_START_MIN;
-        is_only_request || (requests * paths <= requests_max && load * paths <= load_max)
+        let is_replaceable = |limit: &PathLimit| limit.is_idle_for(REPLACED_AFTER, now);
+        if let Some(index) = self.limits[..PATHS_MAX].iter().position(is_replaceable) {
+            self.hashes[index] = path;
+            self.limits[index] = PathLimit::default();
+            return index;
+        }
+        self.limits.resize_with(PATHS_MAX + 1, PathLimit::default);
+        PATHS_MAX
+    }
+
+    /// Counts the limits with a request in flight.
+    pub(super) fn count_busy(&self) -> u64 {
+        self.limits.iter().filter(|limit| limit.in_flight() > 0).count() as u64
+    }
+
+    pub(super) fn highest_limit(&self) -> u64 {
+        let nodes = 1;
+        self.limits.iter().map(|path| path.limit(nodes)).max().unwrap_or(0)
     }
 }
 
@@ -81,14 +92,20 @@ mod tests {
     }
 
     #[test]
-    fn a_hanging_path_leaves_each_other_path_its_share() {
+    fn a_hanging_path_leaves_each_other_path_its_first_wave() {
         let mut limiter = past_slow_start();
-        assert_eq!([1, 2, 3].map(|path| fill(&mut limiter, || path)), [32, 16, 10]);
+        assert_eq!([1, 2, 3].map(|path| fill(&mut limiter, || path)), [8, 8, 8]);
     }
 
     #[test]
-    fn a_path_for_each_request_does_not_raise_the_limit() {
+    fn a_hanging_path_leaves_each_other_path_its_share_of_slow_start() {
+        let mut limiter = Limiter::new();
+        assert_eq!([1, 2, 3].map(|path| fill(&mut limiter, || path)), [4, 2, 1]);
+    }
+
+    #[test]
+    fn a_path_for_each_request_adds_only_a_few_to_the_limit() {
         let mut paths = 0..;
-        assert_eq!(fill(&mut past_slow_start(), || paths.next().unwrap_or(0)), 32);
+        assert_eq!(fill(&mut past_slow_start(), || paths.next().unwrap_or(0)), 16);
     }
 }

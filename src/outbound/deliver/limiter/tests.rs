@@ -1,39 +1,22 @@
 //! Seeded bursts from one or several nodes to modelled receivers, in virtual time.
 
-use std::collections::{BTreeMap, VecDeque};
-
+use super::model::{Dice, Handler, IN_FLIGHT_MAX, Model, Scenario};
 use super::*;
 
-/// The default of `fire.in_flight_per_target_max`.
-const IN_FLIGHT_MAX: u64 = 256;
 const SEEDS: std::ops::Range<u64> = 0..3;
-
-/// Models the receiver's request handler: given a random number and the request's sequence number, returns the handling
-/// time in milliseconds.
-type Handler = fn(u64, u64) -> u64;
-
-#[derive(Clone, Copy, Debug)]
-struct Scenario {
-    nodes: usize,
-    /// Delay between the starts of consecutive nodes.
-    stagger_ms: u64,
-    runs: u64,
-    timeout_ms: u64,
-    workers: usize,
-    handler: Handler,
-    /// Whether a reverse proxy in front of the workers accepts every connection at once. Without one, the limiter's
-    /// trial connections wait for a worker, as requests do.
-    has_proxy: bool,
-    lost_percent: u64,
-}
 
 const NGINX: Scenario = Scenario {
     nodes: 1,
     stagger_ms: 0,
     runs: 2_000,
+    usual_timeout_ms: 10_000,
     timeout_ms: 10_000,
     workers: 4,
     handler: |_, _| 250,
+    time_percent: 100,
+    queue_max: usize::MAX,
+    hang_permille: 0,
+    hang_occupies_ms: 0,
     has_proxy: true,
     lost_percent: 0,
 };
@@ -42,138 +25,7 @@ const PARALLEL: Scenario = Scenario {
     ..NGINX
 };
 
-enum Event {
-    Wake(usize),
-    Finish(usize, Ticket, Outcome),
-    TrialClosed(usize, u64),
-}
-
-#[derive(Default)]
-struct Model {
-    random: u64,
-    now_ms: u64,
-    events: BTreeMap<u64, VecDeque<Event>>,
-    /// When each busy worker will have finished its part of the queue, in ascending order.
-    busy_until: VecDeque<u64>,
-    sent: u64,
-    timeouts: u64,
-    longest_wait_ms: u64,
-    peak_in_flight: u64,
-}
-
-impl Model {
-    fn random(&mut self) -> u64 {
-        self.random = self
-            .random
-            .wrapping_mul(6_364_136_223_846_793_005)
-            .wrapping_add(1_442_695_040_888_963_407);
-        self.random >> 33
-    }
-
-    fn after(&mut self, ms: u64, event: Event) {
-        self.events.entry(self.now_ms + ms).or_default().push_back(event);
-    }
-
-    /// Queues work for the next free worker, and returns the time until it is done. A timeout does not remove work from the queue.
-    fn work(&mut self, workers: usize, ms: u64) -> u64 {
-        while self.busy_until.front().is_some_and(|until| *until <= self.now_ms) {
-            self.busy_until.pop_front();
-        }
-        let is_full = self.busy_until.len() == workers;
-        let start = is_full
-            .then(|| self.busy_until.pop_front())
-            .flatten()
-            .unwrap_or(self.now_ms);
-        self.busy_until.insert(
-            self.busy_until.partition_point(|until| *until <= start + ms),
-            start + ms,
-        );
-        self.longest_wait_ms = self.longest_wait_ms.max(start - self.now_ms);
-        start + ms - self.now_ms
-    }
-
-    fn send(&mut self, scenario: Scenario, node: usize, limiter: &mut Limiter, left: &mut u64) {
-        let request_class = RequestClass::new(
-            Duration::from_millis(scenario.timeout_ms),
-            scenario.nodes,
-            Precedence::Normal,
-        );
-        let now = Duration::from_millis(self.now_ms);
-        while *left > 0 && limiter.in_flight < IN_FLIGHT_MAX.max(limiter.limits(request_class).worthwhile as u64) {
-            if !limiter.has_room(request_class) {
-                if let Some(position) = limiter.begin_trial(request_class, now) {
-                    let ms = if scenario.has_proxy {
-                        0
-                    } else {
-                        self.work(scenario.workers, 0)
-                    };
-                    self.after(ms, Event::TrialClosed(node, position));
-                    self.after(ms + 20, Event::Wake(node));
-                }
-                return;
-            }
-            let mut ticket = limiter.admit(request_class, now);
-            if self.random() % 100 < scenario.lost_percent {
-                self.after(250, Event::Finish(node, ticket, Outcome::Dropped));
-                continue;
-            }
-            limiter.mark_connected(&mut ticket, false);
-            self.peak_in_flight = self.peak_in_flight.max(limiter.in_flight);
-            let handler_ms = (scenario.handler)(self.random(), self.sent);
-            let ms = self.work(scenario.workers, handler_ms);
-            (*left, self.sent) = (*left - 1, self.sent + 1);
-            if ms < scenario.timeout_ms {
-                self.after(
-                    ms,
-                    Event::Finish(
-                        node,
-                        ticket,
-                        Outcome::Response {
-                            is_new_connection: true,
-                        },
-                    ),
-                );
-            } else {
-                self.timeouts += 1;
-                self.after(scenario.timeout_ms, Event::Finish(node, ticket, Outcome::Timeout));
-            }
-        }
-    }
-}
-
 impl Scenario {
-    /// Simulates `bursts` consecutive bursts, and returns the final state of the model.
-    fn play(self, bursts: usize, seed: u64) -> Model {
-        let mut model = Model {
-            random: seed,
-            ..Model::default()
-        };
-        let mut limiters: Vec<_> = (0..self.nodes).map(|_| Limiter::new()).collect();
-        for _ in 0..bursts {
-            let mut left = vec![self.runs / self.nodes as u64; self.nodes];
-            for node in 0..self.nodes {
-                let start_ms = node as u64 * self.stagger_ms + model.random() % 30;
-                model.after(start_ms, Event::Wake(node));
-                model.after(start_ms + 20, Event::Wake(node));
-            }
-            while let Some((now_ms, events)) = model.events.pop_first() {
-                model.now_ms = now_ms;
-                for event in events {
-                    let (Event::Wake(node) | Event::Finish(node, ..) | Event::TrialClosed(node, _)) = event;
-                    let (limiter, now) = (&mut limiters[node], Duration::from_millis(now_ms));
-                    match event {
-                        Event::Wake(_) => {}
-                        Event::Finish(_, ticket, outcome) => limiter.finish(ticket, outcome, now),
-                        Event::TrialClosed(_, position) => limiter.finish_trial(Some(position), now),
-                    }
-                    model.send(self, node, limiter, &mut left[node]);
-                }
-            }
-            assert!(left.iter().all(|left| *left == 0), "stuck: {self:?}");
-        }
-        model
-    }
-
     /// Plays the scenario with every seed, and returns the highest value of `figure`.
     fn worst(self, bursts: usize, figure: fn(Model) -> u64) -> u64 {
         SEEDS
@@ -181,6 +33,154 @@ impl Scenario {
             .max()
             .expect("there are seeds")
     }
+}
+
+/// Handlers that take a second on average.
+const SHAPES: [(&str, Handler); 5] = [
+    ("even", |_, _| 1_000),
+    ("jittery", |random, _| 900 + random % 200),
+    ("uniform", |random, _| 200 + random % 1_600),
+    ("long tail", |random, _| {
+        300 + u64::from(random.trailing_zeros()) * 500 + (random >> 20) % 400
+    }),
+    ("two kinds", |random, _| {
+        if random % 10 == 0 {
+            5_500
+        } else {
+            400 + (random >> 8) % 200
+        }
+    }),
+];
+
+fn random_receiver(seed: u64) -> (&'static str, Scenario) {
+    let mut dice = Dice(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    let (shape, handler) = dice.pick(&SHAPES);
+    let workers = dice.pick(&[1, 2, 3, 4, 5, 8, 9, 16, 17, 32, 50, 100, 200]);
+    let mut scenario = Scenario {
+        nodes: dice.pick(&[1, 1, 3, 3, 5, 9]),
+        stagger_ms: dice.pick(&[0, 0, 100]),
+        runs: 1_000.max(60 * workers as u64),
+        timeout_ms: dice.pick(&[30_000, 60_000, 300_000]),
+        workers,
+        handler,
+        time_percent: dice.pick(&[2, 5, 20, 50, 100, 200, 500]),
+        queue_max: dice.pick(&[128, 511, 2_048]),
+        has_proxy: dice.pick(&[true, true, false]),
+        ..NGINX
+    };
+
+    // Each node has at least one request in flight, and tries a second. The timeout must allow for their queue.
+    let shortest_queue_ms = 2 * scenario.nodes as u64 * 10 * scenario.time_percent / workers as u64;
+    scenario.timeout_ms = scenario.timeout_ms.max(shortest_queue_ms);
+
+    // Hanging requests keep their connections, so more of them would fill the flow's requests in flight by themselves.
+    let runs_per_timeout = scenario.timeout_ms * workers as u64 / (10 * scenario.time_percent);
+    let mut hang_permille_max = 1_000 * IN_FLIGHT_MAX / 8 / runs_per_timeout.clamp(1, scenario.runs);
+    // It takes seconds to tell that a request hangs, which only a longer sale can make up for.
+    if scenario.runs * 10 * scenario.time_percent / (workers as u64) < 30_000 {
+        hang_permille_max = 0;
+    }
+    scenario.hang_permille = dice.pick(&[0, 0, 5, 20]).min(hang_permille_max);
+    scenario.hang_occupies_ms = dice.pick(&[0, 30_000]);
+    (shape, scenario)
+}
+
+/// Run with `--nocapture` to see the worst receivers.
+#[test]
+fn a_thousand_random_receivers_are_kept_busy_behind_a_short_queue() {
+    let mut results = Vec::new();
+    for seed in 0..1_000 {
+        let (shape, scenario) = random_receiver(seed);
+        let model = scenario.play(1, seed);
+
+        // The wait is compared with one handler's time, plus the queue of two requests from each node, plus 150 ms.
+        let mean_ms = model.taken.iter().map(|taken| taken.work_ms).sum::<u64>() / scenario.runs;
+        let unavoidable_ms = mean_ms * 2 * scenario.nodes as u64 / scenario.workers as u64 + 150;
+        let wait_percent = 100 * model.settled_wait_ms() / (mean_ms + unavoidable_ms);
+
+        let Scenario { workers, nodes, .. } = scenario;
+        let text = format!(
+            "seed {seed}: {workers} workers, {shape} {} ms, {nodes} nodes, {}‰ hang for {} s, {} timeouts",
+            10 * scenario.time_percent,
+            scenario.hang_permille,
+            scenario.hang_occupies_ms / 1_000,
+            model.timeouts
+        );
+        results.push((model.throughput_percent(), wait_percent, text));
+    }
+
+    results.sort();
+    for (throughput, wait, text) in &results[..10] {
+        println!("throughput {throughput}%, wait {wait}%, {text}");
+    }
+    let lowest_throughput = results[0].0;
+    results.sort_by_key(|(_, wait, _)| std::cmp::Reverse(*wait));
+    for (throughput, wait, text) in &results[..10] {
+        println!("wait {wait}%, throughput {throughput}%, {text}");
+    }
+    assert!(lowest_throughput >= 80 && results[0].1 <= 400);
+}
+
+#[test]
+fn a_small_shops_customers_wait_for_only_a_few_handlers() {
+    for (nodes, time_percent, handlers) in [(1, 20, 2), (1, 100, 2), (1, 500, 2), (3, 20, 3), (3, 500, 2)] {
+        let scenario = Scenario {
+            nodes,
+            time_percent,
+            // Even a short sale must settle: this one lasts for 15 handler times, and at least a minute.
+            runs: (24_000 / time_percent).max(60),
+            timeout_ms: 60_000,
+            handler: |random, _| 1_000 + random % 5,
+            ..NGINX
+        };
+        let wait_ms = scenario.worst(1, |mut model| {
+            model.customer_waits_ms.sort_unstable();
+            model.customer_waits_ms[model.customer_waits_ms.len() / 2]
+        });
+        assert!(wait_ms <= handlers * 10 * time_percent, "{wait_ms} ms: {scenario:?}");
+    }
+}
+
+#[test]
+fn handlers_of_ten_seconds_do_not_outlast_a_proxys_minute() {
+    for nodes in [1, 3, 5] {
+        let scenario = Scenario {
+            nodes,
+            timeout_ms: 60_000,
+            handler: |_, _| 10_000,
+            ..NGINX
+        };
+        assert_eq!(scenario.worst(2, |model| model.timeouts), 0, "{nodes}");
+    }
+}
+
+#[test]
+fn healthy_runs_pass_those_that_hang_on_their_path() {
+    for nodes in [1, 3] {
+        let scenario = Scenario {
+            nodes,
+            runs: 110,
+            timeout_ms: 300_000,
+            handler: |_, run| if run < 100 { 1_000_000 } else { 10 },
+            ..PARALLEL
+        };
+        let last_healthy_ms = scenario.worst(1, |model| {
+            let healthy = model.taken.iter().filter(|taken| taken.run >= 100);
+            healthy.map(|taken| taken.sent_ms).max().expect("they are sent")
+        });
+        assert!(last_healthy_ms <= 30_000, "{last_healthy_ms} ms from {nodes} nodes");
+    }
+}
+
+#[test]
+fn a_receiver_whose_workers_are_all_stuck_gets_only_a_few_probes() {
+    let scenario = Scenario {
+        runs: 200,
+        timeout_ms: 60_000,
+        handler: |_, _| 10_000_000,
+        ..NGINX
+    };
+    assert!(scenario.worst(1, |model| model.peak_in_flight) <= 16);
 }
 
 #[test]
@@ -205,7 +205,7 @@ fn few_workers_behind_a_proxy_get_every_run_once_from_any_number_of_nodes() {
 
 #[test]
 fn a_limited_receiver_is_kept_busy() {
-    assert!(NGINX.worst(1, |model| model.now_ms) <= NGINX.runs * 250 / 4 + 500);
+    assert!(NGINX.worst(1, |model| model.took_ms) <= NGINX.runs * 250 / 4 + 500);
 }
 
 #[test]
@@ -223,6 +223,7 @@ fn a_receiver_that_seems_parallel_in_the_first_wave_gets_every_run_once() {
 #[test]
 fn the_queue_follows_a_short_timeout() {
     let scenario = Scenario {
+        usual_timeout_ms: 3_000,
         timeout_ms: 3_000,
         ..NGINX
     };
@@ -239,7 +240,7 @@ fn a_single_worker_without_a_proxy_gets_a_queue_of_four() {
             handler,
             ..NGINX
         };
-        assert!(scenario.worst(2, |model| model.longest_wait_ms) <= 4 * handler(0, 0));
+        assert!(scenario.worst(2, |model| model.waits_ms()[model.taken.len() - 1]) <= 4 * handler(0, 0));
     }
 }
 
@@ -271,20 +272,20 @@ fn a_slow_parallel_receiver_is_not_throttled() {
             handler,
             ..PARALLEL
         }
-        .worst(1, |model| model.now_ms);
+        .worst(1, |model| model.took_ms);
         assert!(took_ms <= most_ms, "{took_ms} > {most_ms}");
     }
 }
 
 #[test]
-fn a_slow_shop_that_takes_all_prices_at_once_gets_them_in_three_waves() {
+fn a_slow_shop_that_takes_all_prices_at_once_gets_them_in_four_waves() {
     for nodes in [1, 3] {
         let scenario = Scenario {
             nodes,
             handler: |_, _| 1_000,
             ..PARALLEL
         };
-        assert!(scenario.worst(1, |model| model.now_ms) <= 3_300, "{nodes}");
+        assert!(scenario.worst(1, |model| model.took_ms) <= 4_300, "{nodes}");
     }
 }
 
@@ -314,7 +315,7 @@ fn a_large_receiver_with_a_limit_is_kept_busy() {
         handler: |_, _| 1_000,
         ..NGINX
     };
-    assert!(scenario.worst(1, |model| model.now_ms) <= 34_000);
+    assert!(scenario.worst(1, |model| model.took_ms) <= 34_000);
 }
 
 #[test]
@@ -324,7 +325,7 @@ fn a_known_parallel_receiver_gets_its_next_burst_at_once() {
         handler: |_, _| 1_000,
         ..PARALLEL
     };
-    assert!(scenario.play(2, 0).now_ms - scenario.play(1, 0).now_ms <= 1_050);
+    assert!(scenario.play(2, 0).took_ms <= 1_050);
 }
 
 #[test]
@@ -337,7 +338,8 @@ fn delays_on_a_busy_node_do_not_lower_the_limit() {
         handler,
         ..PARALLEL
     };
-    assert!(scenario.worst(1, |model| model.now_ms) <= 44 * 100);
+    let took_ms = scenario.worst(1, |model| model.took_ms);
+    assert!(took_ms <= 50 * 100, "{took_ms}");
 }
 
 #[test]
@@ -347,23 +349,25 @@ fn lost_packets_delay_only_their_own_runs() {
             lost_percent,
             ..PARALLEL
         }
-        .worst(1, |model| model.now_ms)
+        .worst(1, |model| model.took_ms)
     });
     assert!(lossy_ms <= clean_ms + 500, "{lossy_ms} against {clean_ms}");
 }
 
-#[test]
-fn timeouts_take_back_what_was_learned() {
-    let mut limiter = Limiter {
-        load_limit: 256 * UNIT,
-        ..Limiter::new()
-    };
-    let request_class = RequestClass::ORDINARY;
-    let tickets: Vec<_> = (0..256).map(|_| limiter.admit(request_class, Duration::ZERO)).collect();
+fn time_out_all(limiter: &mut Limiter) {
+    let class = RequestClass::ORDINARY;
+    let limit = limiter.limits(class).after_slow_start;
+    let tickets: Vec<_> = (0..limit).map(|_| limiter.admit(class, Duration::ZERO)).collect();
     for ticket in tickets {
-        limiter.finish(ticket, Outcome::Timeout, request_class.timeout);
+        limiter.finish(ticket, Outcome::Timeout, Duration::from_secs(1));
     }
-    assert_eq!(limiter.limits(request_class).after_slow_start, 32);
+}
+
+#[test]
+fn timeouts_lower_the_limit_below_the_first_wave() {
+    let mut limiter = Limiter::new();
+    time_out_all(&mut limiter);
+    assert_eq!(limiter.limits(RequestClass::ORDINARY).after_slow_start, 1);
 }
 
 #[test]
@@ -377,17 +381,29 @@ fn one_slow_response_beside_two_quick_ones_is_no_queue() {
         };
         limiter.finish(ticket, response, Duration::from_millis(took_ms));
     }
-    assert_eq!(limiter.limits(RequestClass::ORDINARY).after_slow_start, 32);
+    assert_eq!(limiter.limits(RequestClass::ORDINARY).after_slow_start, 8);
 }
 
 #[test]
 fn a_lowered_limit_is_forgotten_only_after_idleness() {
-    for (idle_secs, limit) in [(9, 2), (10, 32)] {
-        let mut limiter = Limiter {
-            load_limit: 2 * UNIT,
-            ..Limiter::new()
-        };
-        limiter.admit(RequestClass::ORDINARY, Duration::from_secs(idle_secs));
+    for (idle_secs, limit) in [(9, 1), (10, 8)] {
+        let mut limiter = Limiter::new();
+        time_out_all(&mut limiter);
+        limiter.admit(RequestClass::ORDINARY, Duration::from_secs(1 + idle_secs));
         assert_eq!(limiter.limits(RequestClass::ORDINARY).after_slow_start, limit);
+    }
+}
+
+#[test]
+fn a_large_receiver_that_slows_down_gets_its_limit_back_from_any_number_of_nodes() {
+    for nodes in [1, 3, 9] {
+        let scenario = Scenario {
+            nodes,
+            runs: 40 * IN_FLIGHT_MAX * nodes as u64,
+            handler: |_, run| if run < 500 { 200 } else { 500 },
+            ..PARALLEL
+        };
+        let took_ms = scenario.worst(1, |model| model.took_ms);
+        assert!(took_ms <= 50 * 500, "{took_ms} ms from {nodes} nodes");
     }
 }

@@ -89,14 +89,14 @@ async fn callbacks_in_flight_end_before_a_node_stops() {
     const IN_FLIGHT: usize = 40;
     let mut cluster = Cluster::start(NODES).await;
     cluster.at_rest().await;
-    let sink = Sink::start().await;
+    let sink = Sink::start_as_many().await;
     let id = |number: usize| format!("flying-{number}");
     let mut client = cluster.client(1);
     for number in 0..IN_FLIGHT {
         let delivery = ["at_most_once", "at_least_once"][number % 2];
         let task = json!({
             "schedule": { "after": "3s" },
-            "callback": { "url": sink.url("/hang"), "timeout": "60s" },
+            "callback": { "url": hanging_url(&sink, number), "timeout": "60s" },
             "delivery": delivery,
         });
         client.update(&id(number), None, task.to_string()).await.done();
@@ -121,12 +121,16 @@ async fn callbacks_in_flight_end_before_a_node_stops() {
     cluster.terminate().await;
 }
 
+/// A URL at a target of its own, so that no adaptive limit holds its callback back.
+fn hanging_url(sink: &Sink, number: usize) -> String {
+    sink.url_at(&format!("127.0.1.{}", number + 1), "/hang")
+}
+
 /// Starts callbacks that hang until `sink` is released, in nearly every group. Returns the ids of their tasks.
 async fn start_slow_callbacks(client: &mut Client, sink: &Sink, prefix: &str) -> Vec<String> {
     let ids: Vec<_> = (0..20).map(|number| format!("{prefix}-{number}")).collect();
-    for id in &ids {
-        // With a stated timeout, the adaptive limit lets them all start, however they are spread over the nodes.
-        let callback = json!({ "url": sink.url("/hang"), "timeout": "10m" });
+    for (number, id) in ids.iter().enumerate() {
+        let callback = json!({ "url": hanging_url(sink, number), "timeout": "10m" });
         let task = json!({ "schedule": { "after": "0s" }, "callback": callback });
         client.update(id, None, task.to_string()).await.done();
     }
@@ -154,7 +158,7 @@ async fn a_rolling_restart_repeats_no_slow_callback_and_holds_up_no_later_one() 
     let mut cluster = Cluster::start(NODES).await;
     for index in 0..NODES {
         cluster.at_rest().await;
-        let (early_sink, late_sink) = (Sink::start().await, Sink::start().await);
+        let (early_sink, late_sink) = (Sink::start_as_many().await, Sink::start_as_many().await);
         let mut client = cluster.client((index + 1) % NODES);
         let early = start_slow_callbacks(&mut client, &early_sink, &format!("early-{index}")).await;
 
@@ -179,7 +183,7 @@ async fn a_rolling_restart_repeats_no_slow_callback_and_holds_up_no_later_one() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drain_repeats_no_slow_callback() {
     let mut cluster = Cluster::start(NODES + 1).await;
-    let sink = Sink::start().await;
+    let sink = Sink::start_as_many().await;
     let mut client = cluster.client(1);
     let ids = start_slow_callbacks(&mut client, &sink, "slow").await;
 
@@ -188,4 +192,23 @@ async fn a_drain_repeats_no_slow_callback() {
         sink.release();
     });
     assert_delivered_once(&mut client, &sink, &ids).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lone_node_stays_ready_and_runs_slow_paths_until_its_first_callbacks_have_ended() {
+    let (place, sink) = (crate::harness::node::Place::new(), Sink::start().await);
+    let mut node = place.node().start().await;
+    let timer = json!({"schedule": {"after": "1s"}, "callback": {"url": sink.url("/hang")}}).to_string();
+    node.client().update("export", None, timer.clone()).await.done();
+    sink.wait_for("export", 1).await;
+
+    node.signal("TERM");
+    node.logs("waiting for in-flight callbacks").await;
+    node.client().update("later", None, timer).await.done();
+    sink.wait_for("later", 1).await;
+    let ready = node.client().request(hyper::Method::GET, "/readyz", "").await;
+    assert!(ready.expect("it answers").status.is_success());
+
+    sink.release();
+    node.ended().await;
 }
