@@ -47,7 +47,8 @@ def parse_arguments(by_name: dict[str, Case]) -> argparse.Namespace:
     parser.add_argument("--profiles", metavar="FOLDER", help="keeps the profiles of `instructions`, for callgrind_annotate")
     timers = parser.add_argument_group("options of the `timers` cases")
     timers.add_argument("--percent", type=positive, default=100, help="scales the backlogs and the durations (default: 100)")
-    timers.add_argument("--sdk", choices=["typescript", "go"], help="limits `timers-drain` and `timers-limits` to one SDK (default: both)")
+    sdks = ["python", "typescript", "go", "java", "rust"]
+    parser.add_argument("--sdk", choices=sdks, help="limits a case that measures several SDKs to one (default: all that it has)")
     slowdown = (
         "for a slow machine: divides the rates of orders, and multiplies the time to store a backlog "
         "and the handlers' time in `timers-steady` and `timers-scale` (default: 1)"

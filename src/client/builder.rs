@@ -18,6 +18,8 @@ use crate::transport::{Http, Transport};
 use xcron_types::id::Namespace;
 use xcron_types::text_file;
 
+const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// Configures a [`Client`]. Only an endpoint is required.
 #[must_use]
 #[derive(Clone)]
@@ -46,7 +48,7 @@ impl Client {
             endpoints: Vec::new(),
             token: None,
             namespace: None,
-            timeout: Duration::from_secs(10),
+            timeout: DEFAULT_TIMEOUT,
             retries: 4,
             response_bytes_max: RESPONSE_BYTES_MAX,
             idempotency_keys: Some(KeyGenerator(Arc::new(random_hex_id))),
@@ -166,6 +168,9 @@ impl Builder {
         }
 
         let authorization = self.token.as_deref().map(bearer_header).transpose()?;
+        // A batch waits for its slowest item, and after a failure each create needs a retry. A caller's transport may
+        // expect certain routes, or work without a Tokio runtime.
+        let may_share = self.timeout >= DEFAULT_TIMEOUT && self.retries > 0 && self.transport.is_none();
         let transport = if let Some(transport) = self.transport {
             transport
         } else {
@@ -185,7 +190,8 @@ impl Builder {
             keys: self.idempotency_keys,
             response_bytes_max: self.response_bytes_max,
         };
-        Ok(Client::from_sender(sender, self.namespace))
+        let client = Client::from_sender(sender, self.namespace);
+        Ok(if may_share { client.sharing_creates() } else { client })
     }
 
     fn http_transport(&self) -> Result<Http, BoxError> {

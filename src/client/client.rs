@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 
 use crate::request::Request;
 use crate::sender::{Repeat, Sender};
+use crate::sharing::Sharing;
 use xcron_types::id::Namespace;
 
 /// A client for one cluster. Clones are cheap, and share their connections.
@@ -18,20 +19,30 @@ use xcron_types::id::Namespace;
 pub struct Client {
     sender: Arc<Sender>,
     namespace: Option<Namespace>,
+    pub(crate) sharing: Option<Arc<Sharing>>,
 }
 
 impl Client {
     pub(crate) fn from_sender(sender: Sender, namespace: Option<Namespace>) -> Self {
         let sender = Arc::new(sender);
-        Self { sender, namespace }
+        Self {
+            sender,
+            namespace,
+            sharing: None,
+        }
+    }
+
+    pub(crate) fn sharing_creates(mut self) -> Self {
+        self.sharing = Some(Arc::new(Sharing::new(self.sender.clone())));
+        self
     }
 
     /// Returns a clone of this client whose requests use `namespace`.
     #[must_use]
     pub fn with_namespace(&self, namespace: Namespace) -> Self {
         Self {
-            sender: self.sender.clone(),
             namespace: Some(namespace),
+            ..self.clone()
         }
     }
 

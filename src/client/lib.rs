@@ -21,6 +21,7 @@ mod reporter;
 mod request;
 mod runs;
 mod sender;
+mod sharing;
 mod signature;
 mod stream;
 mod tasks;

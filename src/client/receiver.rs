@@ -23,6 +23,9 @@ use xcron_types::json::Timestamp;
 use xcron_types::signature::SigningSecret;
 use xcron_types::webhook::{self, BatchedRun};
 
+/// As many runs as a node would send at once in single requests, so that a batch is never the slower way.
+const BATCH_CONCURRENCY: usize = 256;
+
 /// Maximum number of run ids kept for deduplication, and of tasks for which the highest generation (fencing token) seen
 /// so far is kept.
 const REMEMBERED_MAX: usize = 100_000;
@@ -189,7 +192,7 @@ impl Receiver {
         Self {
             secrets: Some(secrets.into_iter().collect()),
             takes_test_calls: false,
-            batch_concurrency: 1,
+            batch_concurrency: BATCH_CONCURRENCY,
             memory: Mutex::default(),
         }
     }
@@ -199,7 +202,7 @@ impl Receiver {
         Self {
             secrets: None,
             takes_test_calls: false,
-            batch_concurrency: 1,
+            batch_concurrency: BATCH_CONCURRENCY,
             memory: Mutex::default(),
         }
     }
@@ -211,7 +214,7 @@ impl Receiver {
         self
     }
 
-    /// Handles up to this many runs of a batch at once, instead of one after the other.
+    /// Handles up to this many runs of a batch at once. Default: 256.
     #[must_use]
     pub fn with_batch_concurrency(mut self, runs: usize) -> Self {
         self.batch_concurrency = runs.max(1);

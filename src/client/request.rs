@@ -14,6 +14,7 @@ use url::form_urlencoded;
 
 use crate::error::{Error, Result};
 use crate::sender::{IDEMPOTENCY_KEY, Message, Repeat, Sender, header_value};
+use crate::sharing::Sharing;
 use crate::stream::{Lines, Stream, decode_line};
 use xcron_types::common::Page;
 use xcron_types::id::Namespace;
@@ -36,6 +37,8 @@ struct Draft {
     namespace: Option<String>,
     /// The error from the first invalid option, which is returned when the request is sent.
     invalid: Option<String>,
+    /// Set while the request is a create that may go in a batch: it has no header or parameter of its own.
+    sharing: Option<Arc<Sharing>>,
 }
 
 /// A successful response.
@@ -90,6 +93,7 @@ impl<T: DeserializeOwned> Request<T> {
             message,
             namespace: None,
             invalid,
+            sharing: None,
         };
         let decode = |body: &Bytes| serde_json::from_slice(body);
         Self { draft, decode }
@@ -109,6 +113,7 @@ impl<T> Request<T> {
             self.draft.namespace = Some(value.to_string());
         } else {
             append_param(&mut self.draft.message.path, name, &value.to_string());
+            self.draft.sharing = None;
         }
         self
     }
@@ -122,6 +127,7 @@ impl<T> Request<T> {
 
     /// Sets a header.
     pub fn header(mut self, name: impl AsRef<str>, value: &str) -> Self {
+        self.draft.sharing = None;
         let name = name.as_ref();
         let value = header_value(&format!("the value of {name}"), value);
         match (HeaderName::try_from(name), value) {
@@ -248,13 +254,21 @@ impl<T> Request<T> {
         self.read_only()
     }
 
+    pub(crate) fn shared_through(mut self, sharing: Arc<Sharing>) -> Self {
+        self.draft.sharing = Some(sharing);
+        self
+    }
+
     pub(crate) fn node_local(mut self) -> Self {
         self.draft.message.is_node_local = true;
         self
     }
 
     pub(crate) fn decode_with<U>(self, decode: Decode<U>) -> Request<U> {
-        let draft = self.draft;
+        let draft = Draft {
+            sharing: None,
+            ..self.draft
+        };
         Request { draft, decode }
     }
 
@@ -311,8 +325,21 @@ impl<T: Send + 'static> IntoFuture for Request<T> {
     type Output = Result<T>;
     type IntoFuture = BoxFuture<'static, Result<T>>;
 
-    fn into_future(self) -> Self::IntoFuture {
-        Box::pin(async move { Ok(self.send().await?.value) })
+    fn into_future(mut self) -> Self::IntoFuture {
+        Box::pin(async move {
+            let Some(sharing) = self.draft.sharing.take() else {
+                return Ok(self.send().await?.value);
+            };
+
+            let message = self.draft.message()?;
+            let decode = self.decode;
+            let from_batch = |created| {
+                let value = serde_json::to_vec(&created).and_then(|json| decode(&json.into()));
+                value.expect("a create's response is a `TaskRevision`")
+            };
+            let alone = async move { Ok(self.send().await?.value) };
+            sharing.create(&message, from_batch, alone).await
+        })
     }
 }
 

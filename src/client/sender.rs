@@ -127,6 +127,24 @@ impl Sender {
         self.send(message, read).await
     }
 
+    /// Makes a single attempt of a write. If that may have been applied, the error is [`Error::Unknown`].
+    pub(crate) async fn fetch_once(&self, message: &Message) -> Result<Bytes> {
+        let mut state = self.initial_retry_state(message, None);
+        let url = format!("{}{}", self.endpoints[state.endpoint], message.path);
+        let read = |url: String, body| async move { self.collect(&url, body).await };
+        let error = match self.attempt(&url, message, read).await {
+            Ok(response) => return Ok(response.into_body()),
+            Err(error) => error,
+        };
+
+        let failure = Failure::of(&error);
+        if failure.calls_for_another_node(message) {
+            self.fail_over(state.endpoint);
+        }
+        state.is_outcome_unknown = failure.may_be_applied;
+        Err(state.final_error(error, None))
+    }
+
     /// Sends a request, and returns as soon as the response's headers arrive, so that the body can be streamed.
     pub(crate) async fn open(&self, message: Message) -> Result<Success<Body>> {
         self.send(message, |_, body| std::future::ready(Ok(body))).await

@@ -35,10 +35,15 @@ impl Tasks<'_> {
     /// Creates a task. If an identical task has this id, the request succeeds with status 200 instead of 201.
     /// If that task has finished, it does not run again, and [`TaskRevision::finished`] says how it ended.
     pub fn create(self, task: &TaskSpec) -> Request<TaskRevision> {
-        self.client
+        let request = self
+            .client
             .scoped(Method::POST, "/v1/tasks")
             .body(task)
-            .repeat(Repeat::WithKey)
+            .repeat(Repeat::WithKey);
+        match &self.client.sharing {
+            Some(sharing) if task.id.is_some() => request.shared_through(sharing.clone()),
+            _ => request,
+        }
     }
 
     /// Reads a task: its definition, its next run and its latest outcomes.

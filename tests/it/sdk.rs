@@ -1,5 +1,6 @@
 //! The Rust SDK against a real node: its examples, and the responses that they do not decode.
 
+mod shared_creates;
 mod shop;
 
 mod recovery {

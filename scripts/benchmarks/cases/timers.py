@@ -165,10 +165,10 @@ def drain_with_limits(trial: Trial, client: str, peer: str, peer_client: str) ->
 
 def for_each_sdk(trial: Trial, measure: Callable[[Trial, str, str, str], Figures]) -> Figures:
     figures: Figures = {}
-    if trial.arguments.sdk != "go":
+    if trial.arguments.sdk in (None, "typescript"):
         client = typescript_client(trial.program, "timers.mjs")
         figures |= measure(trial, client, "pg-boss", typescript_client(trial.program, "boss.mjs"))
-    if trial.arguments.sdk != "typescript":
+    if trial.arguments.sdk in (None, "go"):
         figures |= prefixed("Go", measure(trial, go_client("shop"), "River", go_client("river")))
     return figures
 

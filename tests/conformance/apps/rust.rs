@@ -97,7 +97,8 @@ async fn main() -> Result<(), xcron_client::BoxError> {
             .split(',')
             .fold(Client::builder(), xcron_client::Builder::endpoint)
             .build()?,
-        receiver: Receiver::new(setting("WEBHOOK_SECRET").split(' ').filter_map(SigningSecret::parse)),
+        receiver: Receiver::new(setting("WEBHOOK_SECRET").split(' ').filter_map(SigningSecret::parse))
+            .with_batch_concurrency(1),
         reporter: Reporter::new(api.split(','))?,
     });
     let routes = Router::new()

@@ -54,12 +54,13 @@ func (s *Shop[Tx]) Run(mount func(app http.Handler) http.Handler) {
 
 	s.client = Must(xcron.NewClient(xcron.ClientConfig{}))
 	s.app = Must(xcron.NewApp(s.client, s.Driver, xcron.Config{
-		URL:            os.Getenv("APP_URL") + "/xcron",
-		SignWith:       "shop",
-		Secret:         os.Getenv("WEBHOOK_SECRET"),
-		Concurrency:    number("TIMERS_CONCURRENCY", "0"),
-		ReconcileEvery: time.Duration(number("RECONCILE_SECS", "3")) * time.Second,
-		Lease:          3 * time.Second,
+		BatchConcurrency: 1,
+		URL:              os.Getenv("APP_URL") + "/xcron",
+		SignWith:         "shop",
+		Secret:           os.Getenv("WEBHOOK_SECRET"),
+		Concurrency:      number("TIMERS_CONCURRENCY", "0"),
+		ReconcileEvery:   time.Duration(number("RECONCILE_SECS", "3")) * time.Second,
+		Lease:            3 * time.Second,
 	}))
 	s.register()
 	if err := s.app.Start(ctx); err != nil {

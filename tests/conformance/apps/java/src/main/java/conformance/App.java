@@ -55,7 +55,7 @@ public class App {
                 "--spring.datasource.username=root", "--spring.datasource.url=jdbc:" + url.replace(":///", ":"),
                 "--xcron.url=${APP_URL}", "--xcron.sign-with=shop", "--xcron.secret=${WEBHOOK_SECRET}",
                 "--xcron.lease=3s", "--xcron.grace=3s", "--xcron.timers.reconcile-every=${RECONCILE_SECS:3}s",
-                "--xcron.timers.concurrency=${TIMERS_CONCURRENCY:}",
+                "--xcron.timers.concurrency=${TIMERS_CONCURRENCY:}", "--xcron.batch-concurrency=1",
                 "--spring.datasource.hikari.maximum-pool-size=${POOL_SIZE:10}",
                 "--spring.datasource.hikari.connection-timeout=" + (System.getenv("POOL_SIZE") == null ? 30000 : 2000));
     }
