@@ -111,6 +111,11 @@ func sale(peer queue, count, callers int) float64 {
 		}
 	})
 
+	// Bare creates are too slow for the lead time, and a sale does not measure them.
+	if _, isBare := peer.(*bareQueue); isBare {
+		peer = newSDKQueue(false)
+	}
+
 	// Asynq keeps due times in whole seconds.
 	lead := time.Duration(must(strconv.ParseFloat(os.Getenv("LEAD_S"), 64)) * float64(time.Second))
 	due := time.Now().Add(lead).Round(time.Second)

@@ -75,14 +75,18 @@ public final class Shop {
         Semaphore changed = new Semaphore(0);
         queue.serve(_ -> changed.release());
 
+        // Bare creates are too slow for the lead time, and a sale does not measure them.
+        Queue creator = queue instanceof BareQueue ? new SdkQueue(false) : queue;
+
         // Without a warm-up, the sale would mostly measure the loading and compiling of the handler's classes.
         int warmUp = Math.min(count / 4, WARM_UP_RUNS_MAX);
-        createAll(queue, "warm-", warmUp, callers, () -> Instant.ofEpochMilli(System.currentTimeMillis() + WARM_UP_LEAD_MS));
+        createAll(creator, "warm-", warmUp, callers,
+                () -> Instant.ofEpochMilli(System.currentTimeMillis() + WARM_UP_LEAD_MS));
         changed.acquire(warmUp);
 
         long leadMs = Math.round(Double.parseDouble(System.getenv("LEAD_S")) * 1_000);
         Instant due = Instant.ofEpochMilli(System.currentTimeMillis() + leadMs);
-        createAll(queue, "price-", count, callers, () -> due);
+        createAll(creator, "price-", count, callers, () -> due);
         if (Instant.now().plusSeconds(1).isAfter(due)) {
             throw new IllegalStateException("the creates took too long: raise LEAD_S");
         }
