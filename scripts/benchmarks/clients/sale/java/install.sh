@@ -23,7 +23,7 @@ cp shop/target/shop-*.jar "$work/jars"
 # Every peer runs without the optimising compiler, which would compete with it for the CPU throughout a short trial.
 cat >"$work/shop" <<'SCRIPT'
 #!/bin/sh
-exec java -XX:TieredStopAtLevel=1 -XX:+UseParallelGC -Xms512m -Dorg.slf4j.simpleLogger.defaultLogLevel=warn \
+exec java -XX:TieredStopAtLevel=1 -XX:+UseParallelGC -Dorg.slf4j.simpleLogger.defaultLogLevel=warn \
     -cp "$(dirname "$0")/jars/*" shop.Shop "$@"
 SCRIPT
 chmod +x "$work/shop"

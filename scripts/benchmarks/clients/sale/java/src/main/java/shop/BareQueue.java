@@ -44,7 +44,7 @@ final class BareQueue implements Queue {
         byte[] key = Base64.getDecoder().decode(System.getenv("WEBHOOK_SECRET").substring("whsec_".length()));
 
         Server.start((request, response) -> {
-            byte[] body = request.getInputStream().readAllBytes();
+            byte[] body = Server.readBody(request);
             String prefix = request.getHeader("webhook-id") + "." + request.getHeader("webhook-timestamp") + ".";
             byte[] signature = Base64.getDecoder().decode(request.getHeader("webhook-signature").substring("v1,".length()));
 

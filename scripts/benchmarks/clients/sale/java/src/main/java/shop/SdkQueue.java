@@ -35,7 +35,7 @@ final class SdkQueue implements Queue {
         Server.start((request, response) -> {
             Map<String, String> headers = new HashMap<>();
             Collections.list(request.getHeaderNames()).forEach(name -> headers.put(name, request.getHeader(name)));
-            byte[] body = request.getInputStream().readNBytes(Receiver.BODY_BYTES_MAX + 1);
+            byte[] body = Server.readBody(request);
 
             Receiver.Reply reply = receiver.handle(handler, headers, body, response::setHeader);
 

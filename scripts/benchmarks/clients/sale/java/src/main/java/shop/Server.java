@@ -24,6 +24,10 @@ final class Server {
 
     private Server() { }
 
+    static byte[] readBody(HttpServletRequest request) throws IOException {
+        return request.getInputStream().readNBytes(request.getContentLength());
+    }
+
     static void start(Route price) throws IOException, LifecycleException {
         Logger.getLogger("").setLevel(Level.WARNING);
         Path folder = Files.createTempDirectory("shop");

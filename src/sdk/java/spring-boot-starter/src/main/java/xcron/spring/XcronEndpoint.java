@@ -2,7 +2,9 @@ package xcron.spring;
 
 import jakarta.servlet.http.HttpServletRequest;
 import jakarta.servlet.http.HttpServletResponse;
+import java.io.ByteArrayOutputStream;
 import java.io.IOException;
+import java.io.InputStream;
 import java.nio.charset.StandardCharsets;
 import java.util.Collections;
 import java.util.HashMap;
@@ -65,7 +67,7 @@ final class XcronEndpoint
         if (receiver != null) {
             Map<String, String> headers = new HashMap<>();
             Collections.list(request.getHeaderNames()).forEach(key -> headers.put(key, request.getHeader(key)));
-            byte[] body = request.getInputStream().readNBytes(Receiver.BODY_BYTES_MAX + 1);
+            byte[] body = readBody(request);
             reply = handler == null ? receiver.handleUnknown(name, headers, body)
                     : receiver.handle(handler, headers, body, response::setHeader);
         }
@@ -73,6 +75,23 @@ final class XcronEndpoint
         response.setStatus(reply.status());
         response.setContentType("application/json");
         response.getOutputStream().write(reply.body().getBytes(StandardCharsets.UTF_8));
+    }
+
+    /** Reads the body, up to one byte more than the receiver accepts. */
+    private static byte[] readBody(HttpServletRequest request) throws IOException {
+        InputStream input = request.getInputStream();
+        // A read of unknown length allocates 16 KiB, so a small body is first read by its declared length.
+        int declared = Math.clamp(request.getContentLengthLong(), 0, Receiver.BODY_BYTES_MAX);
+        byte[] start = input.readNBytes(declared + 1);
+        if (start.length <= declared) {
+            return start;
+        }
+
+        // The body is chunked, or a filter has replaced it with a longer one.
+        var body = new ByteArrayOutputStream();
+        body.writeBytes(start);
+        body.writeBytes(input.readNBytes(Receiver.BODY_BYTES_MAX + 1 - start.length));
+        return body.toByteArray();
     }
 
     @Override
