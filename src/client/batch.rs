@@ -120,8 +120,8 @@ fn parse_seconds(text: &str) -> Option<Duration> {
     Duration::try_from_secs_f64(seconds).ok()
 }
 
-#[expect(clippy::disallowed_methods, reason = "a receiver has only the real clock")]
-fn now() -> Instant {
+#[expect(clippy::disallowed_methods, reason = "the SDK has only the real clock")]
+pub(crate) fn now() -> Instant {
     Instant::now()
 }
 

@@ -13,6 +13,7 @@ use http::{HeaderMap, HeaderValue, Method};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 
+use crate::batch::now;
 use crate::error::{Error, Result};
 use crate::sender::{Message, Repeat, Sender};
 use xcron_types::problem::Certainty;
@@ -114,7 +115,7 @@ impl Sharing {
         let (reply, mut outcome) = oneshot::channel();
         let number = {
             let mut state = self.state();
-            let is_blocked = state.blocked_until.is_some_and(|until| Instant::now() < until);
+            let is_blocked = state.blocked_until.is_some_and(|until| now() < until);
             if state.creates <= ALONE_MAX || is_blocked || message.body.len() > ITEM_BYTES_MAX {
                 return Outcome::NotApplied;
             }
@@ -200,7 +201,7 @@ impl Sharing {
             }
             Err(error) => {
                 if matches!(&error, Error::UnexpectedResponse { status, .. } if !status.is_server_error()) {
-                    self.state().blocked_until = Some(Instant::now() + BLOCKED_FOR);
+                    self.state().blocked_until = Some(now() + BLOCKED_FOR);
                 }
                 if !matches!(error, Error::Unknown { .. }) {
                     for create in batch {

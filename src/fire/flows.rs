@@ -66,6 +66,8 @@ pub struct FlowParts {
 /// The inputs and the results of one iteration of the loop that applies all limits.
 struct Iteration<'a> {
     now_us: u64,
+    /// The time by the wall clock, which nodes can compare.
+    now_ms: u64,
     groups: LedGroups,
     asking: &'a mut Asking,
     /// When the next iteration is needed.
@@ -263,6 +265,7 @@ impl Keeper {
 
         let mut iteration = Iteration {
             now_us,
+            now_ms: self.parts.dispatcher.now_ms(),
             groups: LedGroups::new(led),
             asking,
             next_us: u64::MAX,

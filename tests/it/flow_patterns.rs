@@ -130,6 +130,27 @@ mod long {
     use super::*;
 
     #[tokio::test(flavor = "multi_thread")]
+    async fn new_customers_pass_an_older_backlog_at_their_targets_limit() {
+        const BACKLOG: usize = 900;
+        let sink = Sink::start().await;
+        let cluster = Cluster::start(3).await;
+        cluster.at_rest().await;
+        let mut client = cluster.client(0);
+        set(&mut client, "customer-*", json!({"concurrency": 2})).await;
+        set(&mut client, &sink.url(""), json!({"rate": "5/s"})).await;
+        tokio::time::sleep(SETTLING).await;
+
+        let callback = json!({"url": sink.url("/ok/report")});
+        create(&mut client, &customers(0..3), BACKLOG / 3, &callback).await;
+        sink.wait_for_count(10).await;
+        create(&mut client, &customers(3..13), 1, &callback).await;
+        for flow in customers(3..13) {
+            sink.wait_for(&format!("{flow}.0"), 1).await;
+        }
+        assert!(sink.count() < BACKLOG / 6, "{} runs came first", sink.count());
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
     async fn a_slow_customer_keeps_to_its_limit_through_a_failover_and_delays_no_other() {
         let sink = Sink::start().await;
         let mut cluster = Cluster::start(3).await;

@@ -310,11 +310,16 @@ impl Comparer<'_> {
         Ok(comparison)
     }
 
+    fn files_define_pattern_for(&self, flow: &str) -> bool {
+        let mut starts = (0..=flow.len()).filter_map(|length| flow.get(..length));
+        starts.any(|start| self.files_define("flow", &format!("{start}*")))
+    }
+
     /// Removes those of the node's notes on writing `task` that will not be true of this apply.
     fn remove_inapplicable_notes(&self, task: &TaskSpec, comparison: &mut Comparison) {
         // The node says that the task's flow has no limits, but this apply is about to set them.
         if let Some(flow) = &task.flow
-            && self.files_define("flow", flow)
+            && (self.files_define("flow", flow) || self.files_define_pattern_for(flow))
         {
             comparison
                 .notes

@@ -7,6 +7,7 @@ use crate::resource::{self, NO_LIMITS};
 use xcron_client::Client;
 use xcron_core::directory::resource::{RESOURCES, ResourceKind};
 use xcron_core::directory::{Directory, Edit};
+use xcron_core::flow::{FlowLedger, is_pattern};
 use xcron_core::task::HIDDEN;
 use xcron_types::json::RawJson;
 use xcron_types::limits::FLOWS_MAX;
@@ -70,6 +71,13 @@ fn simulate_step(
 fn check_edit_allowed(settings: &Directory, edit: &Edit, token_namespace: Option<&str>) -> Result<(), String> {
     // This covers the size limits of calendars, channels and alert rules, and that a rule's channels exist.
     settings.check_alerting(edit).map_err(|error| error.to_string())?;
+
+    if let Edit::PaceFlow(key, pace) = edit
+        && is_pattern(key)
+        && FlowLedger::needs_record(*pace)
+    {
+        return Err("`rate` must be at least 6/m for a pattern".to_owned());
+    }
 
     // A token that is restricted to one namespace may use only a fair share of the cluster's limits.
     if let Some(token_namespace) = token_namespace {

@@ -9,7 +9,7 @@ use crate::flows::expected::UpcomingRuns;
 use crate::flows::slots::{LedGroups, RateSlots, SelfGrants, fallback_slot};
 use crate::flows::{Iteration, Ledgers};
 use crate::queues::TargetLoad;
-use xcron_core::flow::{Ask, Grant, Pace};
+use xcron_core::flow::{Ask, Grant, Pace, parts_of, timers_flow_of};
 use xcron_core::target::Target;
 use xcron_runtime::metrics::Gauge;
 
@@ -47,6 +47,8 @@ pub(super) struct Flow {
     pub(super) stage: Stage,
     /// For each queue, the runs that have passed this limit and wait for the next (`flows/child_flows.rs`).
     slot_holders_by_queue: BTreeMap<Target, usize>,
+    /// For a flow under a pattern: since when its next run has waited for its target's limit, by the wall clock.
+    cleared_since_ms: Option<u64>,
     /// Which of the queues under this limit gets the next permit.
     round_robin_index: usize,
 }
@@ -176,6 +178,7 @@ impl Flow {
             runs_due_soon: 0,
             running_jobs: 0,
             slot_holders_by_queue: BTreeMap::new(),
+            cleared_since_ms: None,
             round_robin_index: 0,
         }
     }
@@ -224,6 +227,21 @@ impl Flow {
         let slot_count = self.take_and_request_slots(limit_key, &demand, limiter, iteration);
         let slots_by_queue = share(slot_count, &demand.waiting_runs_by_queue, &mut self.round_robin_index);
         self.let_runs_pass(limit_key, queues, slots_by_queue);
+
+        if timers_flow_of(parts_of(&self.name).1).is_none() && self.stage == Stage::Own {
+            self.rank_by_time_cleared(queues, iteration.now_ms);
+        }
+    }
+
+    /// Ranks a customer's runs at their target's limit by when they passed their own. By due time, the nodes with one
+    /// customer's old backlog would get all of the target's slots, and other customers would wait for its end.
+    fn rank_by_time_cleared(&mut self, queues: &mut [&mut LimitedQueue], now_ms: u64) {
+        match queues {
+            [queue] if queue.runs_at_next_limit > 0 => {
+                queue.oldest_due_ms = *self.cleared_since_ms.get_or_insert(now_ms)
+            }
+            _ => self.cleared_since_ms = None,
+        }
     }
 
     /// Lets runs pass this flow's limit, `limit_key`. Each queue passes as many runs as it has in `slots_by_queue`.
@@ -339,6 +357,7 @@ impl Flow {
 
     /// The queue's runs that may start count as in flight from now on, and no longer as cleared.
     pub(super) fn note_permits(&mut self, queue: &LimitedQueue) {
+        self.cleared_since_ms = None;
         if let Some(cleared) = self.slot_holders_by_queue.get_mut(&queue.flow) {
             *cleared = cleared.saturating_sub(queue.may_start as usize);
         }

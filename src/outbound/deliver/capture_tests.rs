@@ -14,7 +14,7 @@ pub(super) fn keeping(capture: Capture) -> Extras {
             capture,
             ..Reading::default()
         },
-        report_to: None,
+        ..Extras::default()
     }
 }
 

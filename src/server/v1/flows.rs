@@ -254,11 +254,7 @@ async fn pause(
     QueryFirst(query): QueryFirst<FlowWriteQuery>,
     body: Option<Json<PauseFlow>>,
 ) -> Result<Json<Flow>, ApiError> {
-    if is_pattern(&name) {
-        return Err(ApiError::malformed(
-            "a pattern cannot be paused: pause one of its flows, or their target",
-        ));
-    }
+    refuse_pattern(&name)?;
     let PauseFlow { note, until } = body.map_or_default(|Json(body)| body);
     if note.as_ref().is_some_and(|note| note.chars().count() > NOTE_CHARS_MAX) {
         return Err(must_be("note", format!("at most {NOTE_CHARS_MAX} characters")).into());
@@ -283,6 +279,15 @@ async fn pause(
         Some(until) => edit(call, queries, |key| Edit::PauseFlowUntil(key, pause, until.as_millis())).await,
         None => edit(call, queries, |key| Edit::PauseFlow(key, Some(pause))).await,
     }
+}
+
+fn refuse_pattern(name: &str) -> Result<(), ApiError> {
+    if is_pattern(name) {
+        return Err(ApiError::malformed(
+            "a pattern cannot be paused: name one of its flows, or their target",
+        ));
+    }
+    Ok(())
 }
 
 fn check_end_of_pause(until: Timestamp, now_ms: u64) -> Result<(), ApiError> {
@@ -314,6 +319,7 @@ async fn resume(
     caller: ResourceCaller,
     _: Option<JsonBytes<EmptyRequest>>,
 ) -> Result<Json<Flow>, ApiError> {
+    refuse_pattern(&name)?;
     let call = caller.call(known(&api)?, api, name);
     let at_ms = call.api.clock.wall_ms();
     edit(call, Default::default(), |key| Edit::ResumeFlow(key, at_ms)).await

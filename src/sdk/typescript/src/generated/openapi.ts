@@ -3572,6 +3572,8 @@ export interface components {
             notes?: string[];
             /** @description The `--owner` of the `xcron apply` that manages it. Omitted if it has none. */
             owner?: string;
+            /** @description The pattern that matches the flow's name, such as `customer-*`. Its limits apply unless the flow has its own. Omitted if there is none. */
+            pattern?: string;
             /** @description When and why the flow was paused. Null if it is not paused. */
             paused: components["schemas"]["FlowPause"] | null;
             /** @description The flow's rate limit, such as `100/s`. */
@@ -9655,7 +9657,7 @@ export interface operations {
             header?: never;
             path: {
                 /**
-                 * @description The `flow` of its tasks. For tasks without one, their target: scheme, host and port, with slashes written as `%2F`.
+                 * @description The `flow` of its tasks. For tasks without one, their target: scheme, host and port, with slashes written as `%2F`. The limits of a pattern, such as `customer-*`, apply to each flow that begins so.
                  * @example billing-api
                  */
                 name: string;
@@ -9717,7 +9719,7 @@ export interface operations {
             header?: never;
             path: {
                 /**
-                 * @description The `flow` of its tasks. For tasks without one, their target: scheme, host and port, with slashes written as `%2F`.
+                 * @description The `flow` of its tasks. For tasks without one, their target: scheme, host and port, with slashes written as `%2F`. The limits of a pattern, such as `customer-*`, apply to each flow that begins so.
                  * @example billing-api
                  */
                 name: string;
@@ -9814,7 +9816,7 @@ export interface operations {
             header?: never;
             path: {
                 /**
-                 * @description The `flow` of its tasks. For tasks without one, their target: scheme, host and port, with slashes written as `%2F`.
+                 * @description The `flow` of its tasks. For tasks without one, their target: scheme, host and port, with slashes written as `%2F`. The limits of a pattern, such as `customer-*`, apply to each flow that begins so.
                  * @example billing-api
                  */
                 name: string;
@@ -9906,7 +9908,7 @@ export interface operations {
             header?: never;
             path: {
                 /**
-                 * @description The `flow` of its tasks. For tasks without one, their target: scheme, host and port, with slashes written as `%2F`.
+                 * @description The `flow` of its tasks. For tasks without one, their target: scheme, host and port, with slashes written as `%2F`. The limits of a pattern, such as `customer-*`, apply to each flow that begins so.
                  * @example billing-api
                  */
                 name: string;
@@ -10002,7 +10004,7 @@ export interface operations {
             header?: never;
             path: {
                 /**
-                 * @description The `flow` of its tasks. For tasks without one, their target: scheme, host and port, with slashes written as `%2F`.
+                 * @description The `flow` of its tasks. For tasks without one, their target: scheme, host and port, with slashes written as `%2F`. The limits of a pattern, such as `customer-*`, apply to each flow that begins so.
                  * @example billing-api
                  */
                 name: string;

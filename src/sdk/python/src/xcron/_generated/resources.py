@@ -228,6 +228,9 @@ class Flow(TypedDict):
     """Effects of a write that you may not expect, in sentences. Omitted if there are none."""
     owner: NotRequired[str]
     """The `--owner` of the `xcron apply` that manages it. Omitted if it has none."""
+    pattern: NotRequired[str]
+    """The pattern that matches the flow's name, such as `customer-*`. Its limits apply unless the flow has its own.
+    Omitted if there is none."""
     paused: FlowPause | None
     """When and why the flow was paused. Null if it is not paused."""
     rate: str | None
