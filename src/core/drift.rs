@@ -15,6 +15,7 @@ pub const MARGIN_MS: u64 = 2_000;
 /// A clock that was ahead by up to this, in milliseconds, has given the due times before the next one their outcomes: it fired or
 /// skipped them.
 const AHEAD_MS: u64 = 10_000;
+const QUARTER_HOUR_MS: u64 = 15 * 60_000;
 
 /// The due time that the schedule gives, if it differs from the stored one. `None` if nothing must be moved.
 pub fn corrected(task: &Task, state: &TaskState, now_ms: u64) -> Result<Option<u64>, CronError> {
@@ -64,6 +65,14 @@ pub fn corrected(task: &Task, state: &TaskState, now_ms: u64) -> Result<Option<u
         dues.into_iter()
             .find(|due_ms| !has_begun(state, *due_ms) && !is_spent(&timetable, state, *due_ms))
     });
+
+    // An edit may have left a run ahead of the new schedule: at its old time, or in the last second of its date.
+    // Midnight is on a quarter of an hour in every zone.
+    let was_kept = state.tracking.due_time_kept_by_edit.is_some();
+    let may_end_its_date = state.revision > 1 && (stored_ms + 1_000).is_multiple_of(QUARTER_HOUR_MS);
+    if (was_kept || may_end_its_date) && due_ms > Some(stored_ms) {
+        return Ok(None);
+    }
     Ok(due_ms.filter(|due_ms| *due_ms != stored_ms))
 }
 
@@ -80,6 +89,7 @@ mod tests {
     use crate::reason::Reason;
     use crate::target::Target;
     use crate::task::testing::{cron, once, task};
+    use crate::task::tracking::KeptDueTime;
     use crate::task::{Definition, Outcome, Verdict};
 
     const MINUTE: u64 = 60_000;
@@ -185,6 +195,32 @@ mod tests {
             ..TaskState::new(2_000 * MINUTE, Target([0; 16]))
         };
         assert_eq!(moved(&over, Delivery::AtLeastOnce), None);
+    }
+
+    #[test]
+    fn a_due_that_an_edit_has_kept_is_not_corrected() {
+        let mut state = TaskState::new(1_002 * MINUTE, Target([0; 16]));
+        let kept = KeptDueTime {
+            revision: 2,
+            following_ms: Some(1_005 * MINUTE),
+        };
+        state
+            .tracking
+            .edit(|tracked| tracked.due_time_kept_by_edit = Some(kept));
+        assert_eq!(moved(&state, Delivery::AtLeastOnce), None);
+    }
+
+    #[test]
+    fn a_run_that_an_edit_has_put_at_the_end_of_its_date_is_not_corrected() {
+        let mut task = every_five(Delivery::AtLeastOnce);
+        let mut state = TaskState::new(1_005 * MINUTE - 1_000, Target([0; 16]));
+        assert_eq!(
+            corrected(&task, &state, NOW).expect("a good line"),
+            Some(1_005 * MINUTE)
+        );
+
+        (task.revision, state.revision) = (2, 2);
+        assert_eq!(corrected(&task, &state, NOW).expect("a good line"), None);
     }
 
     #[test]
