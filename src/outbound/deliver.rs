@@ -116,7 +116,7 @@ pub struct Extras {
     /// Only for a long job.
     pub report_to: Option<Box<ReportTo>>,
     /// Only for an at-most-once run.
-    pub claim: Option<Arc<dyn Claim>>,
+    pub claim: Option<Arc<dyn PendingClaim>>,
 }
 
 impl Extras {
@@ -131,7 +131,7 @@ impl Extras {
 
 /// Records that an at-most-once run is about to be sent. A crash loses a claimed run, so the claim comes after the wait
 /// for the adaptive limit, and after connecting.
-pub trait Claim: Debug + Send + Sync {
+pub trait PendingClaim: Debug + Send + Sync {
     /// Returns whether the run may be sent.
     fn make(&self) -> Pin<Box<dyn Future<Output = bool> + Send + '_>>;
 }

@@ -1,6 +1,7 @@
 """The servers outside xcron at which a mishap is judged: a receiver, a Slack-like chat, a watchdog and DNS."""
 
 import json
+import random
 import socket
 import socketserver
 import ssl
@@ -31,6 +32,17 @@ class Listener(ThreadingHTTPServer):
     request_queue_size = 512
 
 
+# These are below the kernel's ephemeral ports, so no connection takes one while its server is down.
+UNASSIGNED_PORTS = random.sample(range(30_000, 32_768), 2_000)
+
+
+def unassigned_port() -> int:
+    while True:
+        port = UNASSIGNED_PORTS.pop()
+        with suppress(OSError), socket.create_server(("127.0.0.1", port)):
+            return port
+
+
 class Server:
     """Responds to every request with `reply`, and can be taken down and brought back on one port."""
 
@@ -40,7 +52,7 @@ class Server:
         self.exception: Callable[[str], Reply | None] = lambda _: None
         self.address = "127.0.0.1"
         self.name: str | None = None
-        self.port = 0
+        self.port = unassigned_port()
         self.tls: ssl.SSLContext | None = None
         self.listener: Listener | None = None
         self.start()

@@ -122,7 +122,7 @@ def served_runs(trial: Trial) -> tuple[int, float]:
 def proxied_sale(trial: Trial, url: str, options: dict[str, object]) -> float:
     """Returns the runs per second of one sale."""
     prices = 3_000
-    due = time.time() + 2 * trial.arguments.slowdown
+    due: float = time.time() + 2 * trial.arguments.slowdown
     before, _ = served_runs(trial)
     callback = {"url": url, "body": {"sku": 1, "cents": 999}, **options}
     call(trial.apis[0], "/v1/tasks:batch", json.dumps([one_shot(f"price-{due}-{n}", due, url) | {"callback": callback} for n in range(prices)]))

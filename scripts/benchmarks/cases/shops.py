@@ -5,6 +5,7 @@ import random
 import statistics
 import time
 from collections import Counter
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from functools import partial
@@ -154,16 +155,17 @@ def customers(trial: Trial, nodes: int) -> Figures:
 
 def shop(trial: Trial) -> Figures:
     """Plays every scene on one node and on three, a few at a time, because their handlers only sleep."""
-    scenes = {f"{secs} s": partial(sale, handler_secs=secs) for secs in (0.2, 1, 5, 10)}
+    scenes: dict[str, Callable[[Trial, int], Figures]] = {"customers": customers, "deadlocks": deadlocks}
+    scenes |= {f"{secs} s": partial(sale, handler_secs=secs) for secs in (10, 5, 1, 0.2)}
     scenes |= {f"{count} hang": partial(locked_orders, hanging=count) for count in (40, 100)}
 
     def play(name: str, nodes: int) -> Figures:
         with Trial(trial.program, trial.arguments) as own:
-            figures = {**scenes, "deadlocks": deadlocks, "customers": customers}[name](own, nodes)
+            figures = scenes[name](own, nodes)
         return {f"{name}, {nodes} nodes: {figure}": value for figure, value in figures.items()}
 
     with ThreadPoolExecutor(4) as pool:
-        plays = [pool.submit(play, name, nodes) for name in ["customers", "deadlocks", *reversed(scenes)] for nodes in (1, 3)]
+        plays = [pool.submit(play, name, nodes) for name in scenes for nodes in (1, 3)]
     return {name: value for result in plays for name, value in result.result().items()}
 
 

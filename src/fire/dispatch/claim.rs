@@ -10,7 +10,7 @@ use crate::dispatch::loaded_task::LoadedTask;
 use crate::dispatch::{Dispatcher, Queued};
 use xcron_cluster::raft::Group;
 use xcron_core::due::DueAttempt;
-use xcron_outbound::deliver::Claim;
+use xcron_outbound::deliver::PendingClaim;
 
 pub(super) struct RunClaim {
     dispatcher: Dispatcher,
@@ -64,7 +64,7 @@ impl RunClaim {
     }
 }
 
-impl Claim for RunClaim {
+impl PendingClaim for RunClaim {
     fn make(&self) -> BoxFuture<'_, bool> {
         Box::pin(self.propose_once())
     }

@@ -238,7 +238,7 @@ impl Flow {
     fn rank_by_time_cleared(&mut self, queues: &mut [&mut LimitedQueue], now_ms: u64) {
         match queues {
             [queue] if queue.runs_at_next_limit > 0 => {
-                queue.oldest_due_ms = *self.cleared_since_ms.get_or_insert(now_ms)
+                queue.oldest_due_ms = *self.cleared_since_ms.get_or_insert(now_ms);
             }
             _ => self.cleared_since_ms = None,
         }

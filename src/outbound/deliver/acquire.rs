@@ -48,6 +48,10 @@ enum Handshake {
 }
 
 /// What came of one turn in the target's queue. Without a connection, the attempt queues again.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "it is only returned, and a box would cost each request an allocation"
+)]
 enum SlotResult {
     Connected(Link, Permit),
     HandshakeStalled,

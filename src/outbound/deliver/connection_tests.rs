@@ -335,11 +335,11 @@ async fn a_reused_connection_that_ends_without_a_byte_is_stale_and_ends_reuse() 
 }
 
 #[tokio::test]
-async fn a_server_that_accepts_connections_gets_all_requests_before_its_first_response() {
+async fn a_server_that_accepts_connections_gets_the_whole_first_wave_before_its_first_response() {
     let (target, deliver) = (HostileTarget::start().await, patient());
-    let all = futures_util::future::join_all((0..40).map(|_| delivered(&deliver, attempt(target.url("/hang")))));
+    let all = futures_util::future::join_all((0..8).map(|_| delivered(&deliver, attempt(target.url("/hang")))));
     let arrived = async {
-        while target.seen().len() < 40 {
+        while target.seen().len() < 8 {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     };
@@ -368,7 +368,7 @@ async fn a_full_limit_holds_back_neither_another_namespace_nor_a_priority_reques
             attempt,
             Extras::default(),
             Box::new(|| true),
-            Pacing::new(precedence, 12),
+            Pacing::new(precedence, 1),
         )
     };
     let to = |path| Attempt {

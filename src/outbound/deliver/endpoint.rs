@@ -31,6 +31,10 @@ pub(super) struct Endpoint {
 }
 
 /// What to do with one attempt in the target's queue.
+#[expect(
+    clippy::large_enum_variant,
+    reason = "it is only returned, and a box would cost each request an allocation"
+)]
 enum QueueDecision {
     Grant(RequestSlot),
     /// The attempt stays queued, and will get a connection that is being opened in advance.

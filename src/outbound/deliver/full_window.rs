@@ -44,8 +44,8 @@ struct FullWindow {
 }
 
 impl FullWindow {
-    /// Asks the kernel through sock_diag(7), because reading `TCP_INFO` from the socket needs unsafe code. `None` means
-    /// that the window is not full.
+    /// Asks the kernel through `sock_diag`, because reading `TCP_INFO` from the socket needs unsafe code. `None`
+    /// means that the window is not full.
     fn of(stream: &TcpStream) -> io::Result<Option<Self>> {
         const AF_NETLINK: i32 = 16;
         const NETLINK_SOCK_DIAG: i32 = 4;

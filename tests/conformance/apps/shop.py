@@ -55,7 +55,9 @@ class Shop:
         self.client, self.store = xcron.Client(), xcron.SqlStore(self.database, lease=SHORT)
         # This leaves a connection open, before gunicorn forks.
         self.client.list_calendars()
-        self.receiver = xcron.Receiver(os.environ["WEBHOOK_SECRET"], origins=os.environ["XCRON_API"], store=self.store, batch_concurrency=1)
+        self.receiver = xcron.Receiver(
+            os.environ["WEBHOOK_SECRET"], origins=os.environ["XCRON_API"], store=self.store, batch_concurrency=1
+        )
         url = os.environ["APP_URL"] + "/xcron/timers"
         self.timers = timers or xcron.Timers(self.client, self.database, url=url, sign_with="shop", **TIMERS_OPTIONS)
         self.timers.handler("release")(self.release)

@@ -2,8 +2,9 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
+use std::time::Duration;
 
-use super::*;
+use crate::deliver::limiter::{Limiter, Outcome, Precedence, RequestClass, Ticket};
 
 /// The default of `fire.in_flight_per_target_max`.
 pub(super) const IN_FLIGHT_MAX: u64 = 256;

@@ -28,6 +28,8 @@
 //! - A larger first wave: nothing tells four slow workers from a large service in advance, and a proxy gives up on
 //!   their queue after a minute.
 
+#![expect(clippy::cast_precision_loss, reason = "counts of requests are small")]
+
 use std::collections::VecDeque;
 use std::time::Duration;
 

@@ -3,6 +3,8 @@
 //! A queue delays every request, whereas an uneven handler delays only some. So the quickest response under full load
 //! shows how long the queue is, even where the average shows nothing.
 
+#![expect(clippy::cast_precision_loss, reason = "counts of requests are small")]
+
 use std::time::Duration;
 
 /// A round lasts until as many requests have ended as were in flight at its peak, and some of them were sent under

@@ -1,7 +1,7 @@
 //! Seeded bursts from one or several nodes to modelled receivers, in virtual time.
 
-use super::model::{Dice, Handler, IN_FLIGHT_MAX, Model, Scenario};
 use super::*;
+use crate::deliver::limiter::model::{Dice, Handler, IN_FLIGHT_MAX, Model, Scenario};
 
 const SEEDS: std::ops::Range<u64> = 0..3;
 
