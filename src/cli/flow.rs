@@ -120,7 +120,6 @@ const FLOWS: Table<Flow> = Table {
         Column::id("name", |flow: &Flow| flow.name.clone()),
         Column::text("rate", |flow: &Flow| optional(flow.rate.as_ref())),
         Column::text("concurrency", |flow: &Flow| optional(flow.concurrency)),
-        Column::text("pattern", |flow: &Flow| optional(flow.pattern.as_ref())).minor(),
         // `{:?}` keeps the `.0` of a whole number, as JSON does.
         Column::text("per second", |flow: &Flow| {
             activity(flow, |now| format!("{:?}", now.per_second))
