@@ -28,7 +28,8 @@ SHOPS = CLIENTS / "sale"
 SCALES = {"python": 1, "typescript": 3, "go": 3, "java": 2, "rust": 3}
 CREATES = {1: 1_000, 16: 2_500, 256: 6_000}
 PRICES = 5_000
-LEAD_SECS = 5
+# The time to store a sale, by server. Some peers store only a few hundred jobs a second.
+LEAD_SECS = {"xcron": 5, "redis": 20, "postgresql": 20}
 PROXY = """daemon off; master_process off; pid pid; events { worker_connections 4096; } http {
     client_body_temp_path t; proxy_temp_path t; fastcgi_temp_path t; uwsgi_temp_path t; scgi_temp_path t;
     log_format own '$msec $status $http_xcron_batch'; access_log responses own;
@@ -80,7 +81,7 @@ def rate(trial: Trial, language: str, peer: str, server: str, arguments: tuple[s
             variables = start_node(own, shop_port)
         else:
             variables = {"redis": start_redis, "postgresql": start_postgresql}[server](own, server_port)
-        variables |= {"SHOP_PORT": str(shop_port), "LEAD_S": str(LEAD_SECS * trial.arguments.slowdown)}
+        variables |= {"SHOP_PORT": str(shop_port), "LEAD_S": str(LEAD_SECS[server] * trial.arguments.slowdown)}
         return float(subprocess.check_output(command, cwd=own.folder, env=os.environ | variables, timeout=300))
 
 
