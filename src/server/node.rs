@@ -298,7 +298,7 @@ fn mark_drained(identity_store: &dyn IdentityStore) -> Result<(), NodeError> {
 /// Why a node stops in order.
 #[derive(Clone, Copy, Debug)]
 enum Reason {
-    /// It received a signal at this monotonic time.
+    /// The node received a signal at this monotonic time.
     Told(Duration),
     /// It was drained: it leads nothing and has no replicas.
     Drained,

@@ -111,7 +111,11 @@ fn diag_request(local: SocketAddr, peer: SocketAddr) -> Vec<u8> {
 
     let family = if local.is_ipv4() { AF_INET } else { AF_INET6 };
     let wanted_attributes = 1 << (INET_DIAG_INFO - 1);
-    let (sequence_and_sender, any_state, any_interface, any_cookie) = ([0; 8], [0xff; 4], [0; 4], [0xff; 8]);
+    let sequence_and_sender = [0; 8];
+    let any_state = [0xff; 4];
+    let any_interface = [0; 4];
+    let any_cookie = [0xff; 8];
+
     [
         &LENGTH.to_ne_bytes()[..],
         &SOCK_DIAG_BY_FAMILY.to_ne_bytes(),

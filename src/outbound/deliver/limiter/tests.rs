@@ -76,7 +76,7 @@ fn random_receiver(seed: u64) -> (&'static str, Scenario) {
     // Hanging requests keep their connections, so more of them would fill the flow's requests in flight by themselves.
     let runs_per_timeout = scenario.timeout_ms * workers as u64 / (10 * scenario.time_percent);
     let mut hang_permille_max = 1_000 * IN_FLIGHT_MAX / 8 / runs_per_timeout.clamp(1, scenario.runs);
-    // It takes seconds to tell that a request hangs, which only a longer sale can make up for.
+    // The limiter needs seconds to tell that a request hangs, which only a longer sale can make up for.
     if scenario.runs * 10 * scenario.time_percent / (workers as u64) < 30_000 {
         hang_permille_max = 0;
     }
