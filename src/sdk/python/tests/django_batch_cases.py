@@ -10,7 +10,7 @@ import django
 from django.conf import settings
 from django.db import connection, transaction
 from django.test import RequestFactory
-from support import PATIENCE, SECRET, batch_of
+from support import SECRET, batch_of
 
 import xcron
 import xcron.django
@@ -27,15 +27,16 @@ def post(handler: Callable[[xcron.Run], object]) -> list[str]:
 
 
 class Batches(unittest.TestCase):
-    def test_concurrent_runs_have_their_own_transactions(self) -> None:
-        barrier, connections = threading.Barrier(3, timeout=PATIENCE), set()
+    def test_the_runs_use_the_connection_that_a_middleware_has_prepared(self) -> None:
+        connection.tenant = "acme"
+        before, threads = set(threading.enumerate()), set()
 
         def handler(_: xcron.Run) -> None:
-            assert connection.in_atomic_block
-            connections.add(connection.connection)
-            barrier.wait()
+            threads.update(threading.enumerate())
+            assert connection.tenant == "acme"
 
-        assert (post(handler), len(connections)) == ([], 3)
+        assert post(handler) == []
+        assert threads <= before
 
     def test_the_runs_stay_in_the_transaction_of_a_middleware(self) -> None:
         before, threads = set(threading.enumerate()), set()

@@ -137,24 +137,16 @@ def post_to_flask(app: flask.Flask, handler: Callable[..., object], is_threaded:
     return response.json["failed"]
 
 
-def test_concurrent_flask_runs_have_their_own_application_contexts() -> None:
-    barrier = threading.Barrier(3, timeout=PATIENCE)
+def test_flask_keeps_a_batch_on_the_thread_that_its_middleware_has_prepared() -> None:
+    app, state = flask.Flask("shop"), threading.local()
+    app.before_request(lambda: setattr(state, "tenant", "acme"))
+    before, threads = set(threading.enumerate()), set()
 
-    def handler(run: xcron.Run) -> None:
-        flask.g.run = run.id
-        barrier.wait()
-        assert (flask.g.run, flask.request.path) == (run.id, "/")
+    def handler(_: xcron.Run) -> None:
+        threads.update(threading.enumerate())
+        assert state.tenant == "acme"
 
-    assert post_to_flask(flask.Flask("shop"), handler, is_threaded=True) == []
-
-
-@pytest.mark.parametrize("is_threaded", [False, True], ids=["server without threads", "state in g"])
-def test_flask_uses_no_helpers_where_a_handler_may_depend_on_its_thread(is_threaded: bool) -> None:
-    app, before, threads = flask.Flask("shop"), set(threading.enumerate()), set()
-    if is_threaded:
-        app.before_request(lambda: setattr(flask.g, "tenant", "acme"))
-
-    assert post_to_flask(app, lambda _: threads.update(threading.enumerate()), is_threaded) == []
+    assert post_to_flask(app, handler, is_threaded=True) == []
     assert [thread for thread in threads - before if thread.name.startswith("xcron-")] == []
 
 

@@ -1,13 +1,12 @@
 """Turns handlers into Flask views. Put these decorators below the route's decorator."""
 
 import re
-import threading
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager, nullcontext
-from functools import wraps
+from contextlib import contextmanager
+from functools import partial, wraps
 from typing import Any
 
-from flask import Flask, Response, current_app, g, request
+from flask import Flask, Response, current_app, request
 
 from . import _handlers
 from ._guards import forbid_commit
@@ -26,27 +25,14 @@ def callback(receiver: Receiver, *, test_calls: bool = False) -> Callable[[Handl
 
     Test calls (requests that a user sends through xcron to try out the receiver) reach the handler only with
     `test_calls`.
-
-    In a server with threads, further threads help with a batch, and give each run a new application context. They do
-    not if something is stored in `g` before the view is called, because the handler may need it.
     """
 
     def decorate(handler: Handler) -> View:
-        def handle(headers: Mapping[str, str], body: bytes) -> _handlers.Response:
-            request_thread = threading.get_ident()
-            is_context_blank = not list(g)
+        @wraps(handler)
+        def work(run: Run) -> object:
+            return _as_response(_handlers.resolve(handler(run)))
 
-            @wraps(handler)
-            def work(run: Run) -> object:
-                # Threads must not share an application context, because Flask-SQLAlchemy keeps one session in each.
-                needs_context = is_context_blank and threading.get_ident() != request_thread
-                with current_app.app_context() if needs_context else nullcontext():
-                    return _as_response(_handlers.resolve(handler(run)))
-
-            any_thread = is_context_blank and request.is_multithread
-            return receiver.handle(work, headers, body, test_calls=test_calls, any_thread=any_thread)
-
-        return _view(handler, handle)
+        return _view(handler, partial(receiver.handle, work, test_calls=test_calls))
 
     return decorate
 

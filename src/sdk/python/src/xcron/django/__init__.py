@@ -2,13 +2,13 @@
 
 import inspect
 import threading
-from collections.abc import Awaitable, Callable, Collection, Iterator
+from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping
 from contextlib import ExitStack, contextmanager
 from functools import wraps
 from typing import Any
 
 from asgiref.sync import async_to_sync
-from django.db import DEFAULT_DB_ALIAS, close_old_connections, connections, transaction
+from django.db import DEFAULT_DB_ALIAS, connections, transaction
 from django.http import HttpRequest, HttpResponse
 from django.views.decorators.csrf import csrf_exempt
 
@@ -30,10 +30,6 @@ def callback(receiver: Receiver, *, test_calls: bool = False) -> Callable[[Handl
     """Turns a handler that takes a `Run` into a Django view.
 
     With `ATOMIC_REQUESTS`, each run gets its own transaction, which must commit before the run counts as done.
-
-    In a server with threads, further threads help with a batch, each with its own connections. They do not if a
-    middleware has begun a transaction. If one changes the connection in another way, as for a tenant's schema, use
-    `Receiver(batch_concurrency=0)`.
     """
 
     def decorate(handler: Handler) -> View:
@@ -49,11 +45,7 @@ def callback(receiver: Receiver, *, test_calls: bool = False) -> Callable[[Handl
                         stack.enter_context(_atomic(connection.alias))
                 return resolve(call(run))
 
-        def handle(request: HttpRequest, body: bytes) -> Response:
-            any_thread = bool(request.META.get("wsgi.multithread")) and not _is_in_transaction()
-            return receiver.handle(work, dict(request.headers), body, test_calls=test_calls, any_thread=any_thread)
-
-        return _view(handler, handle)
+        return _view(handler, lambda headers, body: receiver.handle(work, headers, body, test_calls=test_calls))
 
     return decorate
 
@@ -70,10 +62,7 @@ def long_job(receiver: Receiver, *, test_calls: bool = False) -> Callable[[JobHa
             with _own_connections():
                 return resolve(handler(job), None, lambda: job.cancelled)
 
-        def start(request: HttpRequest, body: bytes) -> Response:
-            return receiver.start_job(work, dict(request.headers), body, test_calls=test_calls)
-
-        return _view(handler, start)
+        return _view(handler, lambda headers, body: receiver.start_job(work, headers, body, test_calls=test_calls))
 
     return decorate
 
@@ -137,30 +126,17 @@ def _atomic(using: str) -> Iterator[None]:
 @contextmanager
 def _own_connections() -> Iterator[None]:
     """Closes an SDK thread's database connections after the block, because Django does so only for requests."""
-    name = threading.current_thread().name
-    # A batch's helper lives as long as a server's thread, so it keeps its connections for `CONN_MAX_AGE` too. A nested
-    # block must leave the transaction of the outer one alone.
-    is_helper = name.startswith("xcron-helper")
-    if is_helper and not _is_in_transaction():
-        close_old_connections()
     try:
         yield
     finally:
-        if is_helper:
-            if not _is_in_transaction():
-                close_old_connections()
-        elif name.startswith("xcron-"):
+        if threading.current_thread().name.startswith("xcron-"):
             connections.close_all()
 
 
-def _is_in_transaction() -> bool:
-    return any(connection.in_atomic_block for connection in connections.all(initialized_only=True))
-
-
-def _view(handler: object, handle: Callable[[HttpRequest, bytes], Response]) -> View:
+def _view(handler: object, handle: Callable[[Mapping[str, str], bytes], Response]) -> View:
     def view(request: HttpRequest, /, **_: object) -> HttpResponse:
         # Read the stream directly, because the size limit of `request.body` would reject a large batch.
-        response = handle(request, request.read(BODY_BYTES_MAX + 1))
+        response = handle(dict(request.headers), request.read(BODY_BYTES_MAX + 1))
         return HttpResponse(
             response.body, status=response.status, content_type="application/json", headers=dict(response.headers)
         )
